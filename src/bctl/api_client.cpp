@@ -246,7 +246,8 @@ CommandResult<Json> check_response(const HttpResponse &response, long accepted_s
     }
     return Failure{.code = exit_code(response.status),
                    .message = terminal_safe(*text),
-                   .needs_login = response.status == kUnauthorized};
+                   .needs_login = response.status == kUnauthorized,
+                   .loses_commits = document->member("code").string() == "loses_commits"};
 }
 
 std::optional<LocalSocket> parse_local_socket(const HttpResponse &refusal) {

@@ -36,6 +36,7 @@ constexpr OptionHelp kCommandOptions[] = {
               "                         promote: accept that writes may be lost\n"
               "                         recover: rebuild the node even if it is in use\n"
               "                         restart: end transactions that take too long"},
+    {"yes", "--yes              attach, promote, recover: do not ask before commits are given up"},
     {"terminate", "--terminate        promote, restart: end the transactions that outlast switchover_drain_timeout"},
     {"all", "--all              restart, instead of ID: restart the standbys one by one, then switch over"},
     {"seconds", "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
@@ -108,6 +109,7 @@ Result<ParsedOptions> read_bctl_options(std::span<const char *const> arguments, 
         {"help", 'h', OptionValue::none, store_constant(line.help, true)},
         {"version", 'V', OptionValue::none, store_constant(line.version, true)},
         {"force", 0, OptionValue::none, store_constant(line.force, true)},
+        {"yes", 0, OptionValue::none, store_constant(line.yes, true)},
         {"terminate", 0, OptionValue::none, store_constant(line.terminate, true)},
         {"all", 0, OptionValue::none, store_constant(line.all, true)},
         {"wait", 0, OptionValue::required, store_seconds(line.wait)},

@@ -35,6 +35,7 @@ struct Failure {
     ExitCode code;
     std::string message; // human-readable
     bool needs_login = false;
+    bool loses_commits = false; // the request was refused only because it would give up commits
 };
 
 template <class... Args> Failure usage_failure(fmt::format_string<Args...> format, Args &&...args) {
@@ -85,7 +86,7 @@ struct CommandLine {
     std::optional<uint16_t> port;
     bool insecure = false;
 
-    bool force = false, follow = false, reset = false, if_pending = false, terminate = false;
+    bool force = false, follow = false, reset = false, if_pending = false, terminate = false, yes = false;
     bool all = false; // stands for the command's node number
     std::optional<std::chrono::seconds> wait, seconds, drain;
     std::optional<uint32_t> node;

@@ -341,8 +341,8 @@ ExitCode show_watchdog(Session &session, const CommandLine &) {
 
 // Shows only the events about a change of the primary, a recovery, a restart or a schedule.
 ExitCode show_failovers(Session &session, const CommandLine &) {
-    constexpr std::string_view kTypes[] = {"failover", "switchover", "recovery",
-                                           "restart",  "schedule",   "primary_changed"};
+    constexpr std::string_view kTypes[] = {"failover", "switchover",      "recovery",        "restart",
+                                           "schedule", "primary_changed", "commits_given_up"};
     const auto history = session.api().get("failover/history");
     if (!history || !history->member("events").is_array()) {
         return session.fail(history ? unexpected_response("no events") : history.error());
@@ -429,8 +429,27 @@ Json seconds_option(const CommandLine &line) { return line.seconds ? Json(line.s
 // Null instead of false, because an earlier release refuses the field.
 Json terminate_option(const CommandLine &line) { return line.terminate ? Json(true) : Json(); }
 
+// Sends a request that may give up commits.
+CommandResult<Json> post_with_consent(Session &session, const CommandLine &line, const char *pattern,
+                                      const Json &body) {
+    const std::string path = path_with_argument(pattern, line);
+    auto response = session.api().change("POST", asks_first(line) ? path + "?keep_commits=true" : path, body);
+    if (response || !response.error().loses_commits) {
+        return response;
+    }
+    if (!accepts_loss(response.error().message)) {
+        return Failure{ExitCode::conflict, "nothing was changed"};
+    }
+    return session.api().change("POST", path, body);
+}
+
 ExitCode run_operation(Session &session, const CommandLine &line, const char *path, const Json &body) {
-    return follow_operation(session, line, session.api().change("POST", path_with_argument(path, line), body));
+    return follow_operation(session, line, post_with_consent(session, line, path, body));
+}
+
+ExitCode attach_node(Session &session, const CommandLine &line) {
+    return session.show_outcome(
+        post_with_consent(session, line, "nodes/{}/attach", Json::object({{"force", line.force}})));
 }
 
 ExitCode list_nodes(Session &session, const CommandLine &) {
@@ -717,22 +736,22 @@ std::span<const Command> all_commands() {
         {"nodes", "info", "ID", 1, 1, "", "show the details of a node", get_record("nodes/{}", kNodeFields)},
         {"nodes", "weight", "ID WEIGHT", 2, 2, "", "set a node's share of the reads (0: no reads)", set_weight,
          RequestKind::set_weight},
-        {"nodes", "attach", "ID", 1, 1, "force", "resume sending queries to a node", post("nodes/{}/attach"),
+        {"nodes", "attach", "ID", 1, 1, "force yes", "resume sending queries to a node", attach_node,
          RequestKind::attach},
         {"nodes", "detach", "ID", 1, 1, "force seconds drain", "stop sending queries to a node", detach_node,
          RequestKind::detach},
         {"nodes", "drain", "ID", 1, 1, "wait seconds", "wait for a node's transactions to end, then detach the node",
          drain_node},
-        {"nodes", "promote", "ID", 1, 1, "force terminate wait at", "make a standby the primary", switch_over},
-        {"nodes", "recover", "ID", 1, 1, "force wait", "make a node a standby of the current primary", recover_node,
+        {"nodes", "promote", "ID", 1, 1, "force yes terminate wait at", "make a standby the primary", switch_over},
+        {"nodes", "recover", "ID", 1, 1, "force yes wait", "make a node a standby of the current primary", recover_node,
          RequestKind::recover},
         {"nodes", "restart", "ID|--all", 1, 1,
          "all force terminate wait seconds timeout at if-pending if-role if-older-than",
          "restart a node's PostgreSQL server, or all servers in turn", restart_node, RequestKind::restart},
         {"", "drain", "ID", 1, 1, "wait seconds", "same as nodes drain", drain_node},
-        {"", "switchover", "[ID]", 0, 1, "force terminate wait at",
+        {"", "switchover", "[ID]", 0, 1, "force yes terminate wait at",
          "make a standby the primary (default: the most advanced standby)", switch_over},
-        {"", "promote", "[ID]", 0, 1, "force terminate wait at", "same as switchover", switch_over,
+        {"", "promote", "[ID]", 0, 1, "force yes terminate wait at", "same as switchover", switch_over,
          RequestKind::promote},
         {"", "cancel", "[NUMBER]", 0, 1, "force", "cancel a running failover, switchover, recovery or restart",
          cancel_operation, RequestKind::cancel_operation},

@@ -1,6 +1,7 @@
 #include "bctl/session.h"
 
 #include "common/clock.h"
+#include "common/password_prompt.h"
 #include "common/text_table.h"
 #include "config.h"
 
@@ -151,6 +152,12 @@ ExitCode run_command(const CommandLine &line) {
     return line.command->run(session, line);
 }
 
+bool asks_first(const CommandLine &line) {
+    return !line.yes && isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0;
+}
+
+bool accepts_loss(std::string_view loss) { return confirm(fmt::format("warning: {}\n", loss)); }
+
 PollTimer::PollTimer(std::chrono::seconds limit) : end_(monotonic_now() + limit) {}
 
 bool PollTimer::sleep() {
@@ -186,6 +193,9 @@ CommandResult<Json> await_operation(Session &session, const CommandLine &line, c
 ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
     const auto wait = line.wait.value_or(kDefaultWait);
     if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
+        if (const auto warning = started ? started->member("warning").string() : std::nullopt) {
+            fprintf(stderr, "warning: %s\n", terminal_safe(*warning).c_str());
+        }
         return session.show_outcome(started);
     }
     return session.show_outcome(await_operation(session, line, *started));

@@ -214,6 +214,12 @@ int send_ctl_request(const Config &config, const CtlRequest &request) {
     if (!answer) {
         return report_error(message ? Error{"could not understand pgbalancer's answer"} : message.error());
     }
+    if (answer->code == AnswerCode::loses_commits) {
+        CtlRequest agreed = request;
+        agreed.body.asks_first = false;
+        return bctl::accepts_loss(answer->message) ? send_ctl_request(config, agreed)
+                                                   : report_error(Error{"nothing was changed"});
+    }
     const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
     if (message->fd) {
         const auto text = read_sealed_text(message->fd);
@@ -243,10 +249,11 @@ int run_ctl(const CommandLine &line) {
     if (!kind || parsed->all || parsed->format != bctl::Format::automatic) {
         return static_cast<int>(bctl::run_command(*parsed));
     }
-    const auto request = make_ctl_request(*kind, *parsed);
+    auto request = make_ctl_request(*kind, *parsed);
     if (!request) {
         return report_usage_error(request.error(), "ctl help");
     }
+    request->body.asks_first = bctl::asks_first(*parsed);
     const auto config = load_configuration(local).config;
     return config ? send_ctl_request(*config, *request) : kExitDoNotRestart;
 }

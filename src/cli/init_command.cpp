@@ -542,9 +542,7 @@ Status InitCommand::confirm_failover() const {
         question +=
             fmt::format("  - pgbalancer logs in to the servers as the superuser {}.\n", config_.cluster_admin_user);
     }
-    const auto answer = prompt_line(question + "Continue? [y/N] ", Echo::on);
-    const std::string word = answer ? lower_case(trimmed(answer->view())) : std::string();
-    return word == "y" || word == "yes"
+    return confirm(question)
                ? Status(Ok{})
                : Error{"nothing was changed. For pooling and balancing without failover, add --no-failover"};
 }

@@ -1,5 +1,6 @@
 #include "common/password_prompt.h"
 
+#include "common/text.h"
 #include "common/unique_fd.h"
 
 #include <array>
@@ -107,6 +108,12 @@ std::optional<SecretText> prompt_line(const std::string &prompt, Echo echo) {
     }
     fputs(is_terminal ? prompt.c_str() : "", stderr);
     return read_typed_line();
+}
+
+bool confirm(const std::string &text) {
+    const auto answer = prompt_line(text + "Continue? [y/N] ", Echo::on);
+    const std::string word = answer ? lower_case(trimmed(answer->view())) : std::string();
+    return word == "y" || word == "yes";
 }
 
 Result<SecretText> prompt_password(const std::string &user) { return prompt_on_terminal(user, false); }

@@ -228,7 +228,9 @@ class Forecaster {
 
     void estimate_wait() {
         ForecastWait &wait = result_.wait;
-        wait.confirmation = config_.failover_confirm_time;
+        NodeObservation seen;
+        const bool is_known = result_.primary >= 0 && shared_.read_observation(result_.primary, seen);
+        wait.confirmation = is_known ? confirm_time_of(config_, seen) : config_.failover_confirm_time;
         if (result_.primary >= 0) {
             const BackendConfig &backend = config_.backends[static_cast<size_t>(result_.primary)];
             auto delay = backend.health_check_retry_delay;

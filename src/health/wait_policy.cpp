@@ -142,7 +142,8 @@ class Explainer : LockExplainer {
                                 span_text(primary.grace_ms)));
             }
             advise(fmt::format("{}, or promote node {} now. \"bctl forecast\" shows what would be lost.",
-                               primary.fails_over ? "Wait for the automatic failover" : "Start the server",
+                               primary.fails_over && primary.grace_ms == 0 ? "Wait for the automatic failover"
+                                                                           : "Start the server",
                                primary.successor),
                    fmt::format("bctl nodes promote {}", primary.successor), WaitRemedy::promote);
         } else {

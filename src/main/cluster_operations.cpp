@@ -253,7 +253,7 @@ NextCheck ClusterOperations::check_auto_recovery() {
     log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
            parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
     const StartResult begun = begin_recovery(
-        decision.node, false,
+        decision.node, {},
         parts_.config.auto_recovery_lossless ? kNothingGivenUp : parts_.nodes.given_up_us(decision.node));
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // check() runs again when the recovery ends
@@ -296,7 +296,7 @@ NextCheck ClusterOperations::failover_due() {
                                            .former = former_primary_,
                                            .switchover_interrupted = switchover_interrupted});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
-    if (!std::exchange(no_candidate_, alone) && alone && decides()) {
+    if (!std::exchange(no_candidate_, alone) && alone && decides() && !shared_.in_maintenance()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
     const auto confirm_time = former_primary_ < 0
@@ -338,7 +338,8 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
     return {};
 }
 
-Operations::StartResult ClusterOperations::promote(int node, bool force, bool terminate) {
+Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
+    const bool force = consent.force;
     const int primary = shared_.primary_node();
     if (std::string missing = missing_settings(OperationKind::failover, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -365,15 +366,18 @@ Operations::StartResult ClusterOperations::promote(int node, bool force, bool te
             return refuse("pgbalancer has just started, and is still looking for the primary: try again in a moment");
         }
         return begin(OperationKind::failover, node, former_primary_,
-                     {.force = force, .loss = loss_by_promotion(shared_, parts_.config, node, force)});
+                     {.force = force,
+                      .loss = loss_by_promotion(shared_, parts_.nodes, parts_.config, node, force),
+                      .asks_first = consent.asks_first});
     }
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
-    return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = terminate});
+    return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = consent.terminate});
 }
 
-Operations::StartResult ClusterOperations::begin_recovery(int node, bool force, int64_t given_up_us) {
+Operations::StartResult ClusterOperations::begin_recovery(int node, Consent consent, int64_t given_up_us) {
+    const bool force = consent.force;
     const int primary = shared_.primary_node();
     if (std::string missing = missing_settings(OperationKind::recovery, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -387,7 +391,11 @@ Operations::StartResult ClusterOperations::begin_recovery(int node, bool force, 
     if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
         return refuse("the node is in use and is receiving WAL: detach it first, or use --force");
     }
-    return begin(OperationKind::recovery, node, primary, {.force = true, .given_up_us = given_up_us});
+    return begin(OperationKind::recovery, node, primary,
+                 {.force = true,
+                  .given_up_us = given_up_us,
+                  .loss = loss_by_recovery(shared_, parts_.nodes, node),
+                  .asks_first = consent.asks_first});
 }
 
 Operations::StartResult ClusterOperations::restart(const Restart &asked) {

@@ -49,13 +49,19 @@ class Operations {
         std::string message; // shown to the operator
     };
 
+    // What an operator accepts; see RequestBody.
+    struct Consent {
+        bool force = false;
+        bool terminate = false;
+        bool asks_first = false;
+    };
+
     // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
     // node table, -1 = the most advanced standby. `force`: writes may be lost, and a running recovery is
-    // canceled. The result is `incomplete` until that recovery has ended; call again then. For `terminate`, see
-    // OperationContext.
-    virtual StartResult promote(int node, bool force, bool terminate) = 0;
+    // canceled. The result is `incomplete` until that recovery has ended; call again then.
+    virtual StartResult promote(int node, Consent consent) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
-    virtual StartResult recover(int node, bool force) = 0;
+    virtual StartResult recover(int node, Consent consent) = 0;
     // Restarts a server if the conditions hold. The server must accept connections again within `timeout` (0 =
     // startup_grace). `force` restarts it even if its transactions do not end.
     struct Restart {
@@ -106,8 +112,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
     explicit ClusterOperations(Parts parts);
 
-    StartResult promote(int node, bool force, bool terminate) override;
-    StartResult recover(int node, bool force) override { return begin_recovery(node, force, 0); }
+    StartResult promote(int node, Consent consent) override;
+    StartResult recover(int node, Consent consent) override { return begin_recovery(node, consent, 0); }
     StartResult restart(const Restart &asked) override;
     StartResult cancel(uint64_t id, bool force) override;
     StartResult cancel_outcome(uint64_t id) const override;
@@ -179,7 +185,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
         bool asks_first = false;
     };
-    StartResult begin_recovery(int node, bool force, int64_t given_up_us);
+    StartResult begin_recovery(int node, Consent consent, int64_t given_up_us);
     StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);
     Status start(const Options &options);
     Result<pid_t> fork_operation(const Operation &operation, const Options &options);

@@ -31,6 +31,8 @@ constexpr std::chrono::nanoseconds kMinPauseTimeout = 100ms;
 constexpr auto kReconnectTimeout = 1000ms;
 // How long an answer waits for a canceled operation to end.
 constexpr auto kCancelTimeout = 10s;
+// The longest that an attach waits for the health checks of a server that has just started.
+constexpr auto kAttachTimeout = 7s;
 
 bool is_about_node(RequestKind kind) {
     switch (kind) {
@@ -49,7 +51,8 @@ bool is_about_node(RequestKind kind) {
 template <class Body> bool has_request_at(const ControlMessage &message, size_t offset) {
     const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[offset + field]) <= 1; };
     return message.body.size() == sizeof(Body) && is_bool(offsetof(RequestBody, force)) &&
-           is_bool(offsetof(RequestBody, wait_until_detached)) && is_bool(offsetof(RequestBody, terminate));
+           is_bool(offsetof(RequestBody, wait_until_detached)) && is_bool(offsetof(RequestBody, terminate)) &&
+           is_bool(offsetof(RequestBody, asks_first));
 }
 
 // The server connections that were opened before an operator's reconnect request, and are still open.
@@ -172,6 +175,19 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody
     if (service_.stopping() && request.kind != RequestKind::stop && request.kind != RequestKind::resume) {
         return unavailable("pgbalancer is shutting down");
     }
+    // The last check may be from before the server's start.
+    if (request.kind == RequestKind::attach && request.node >= 0 && request.node < nodes_.size() &&
+        !nodes_.can_judge(request.node, wall_now_us())) {
+        wait({.requester = &from,
+              .tag = request.tag,
+              .kind = request.kind,
+              .node = request.node,
+              .deadline = monotonic_now() + kAttachTimeout,
+              .asked_us = wall_now_us(),
+              .request = request});
+        service_.suspect(request.node);
+        return std::nullopt;
+    }
     if (is_about_node(request.kind)) {
         return execute_on_node(request, from);
     }
@@ -224,7 +240,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
             return conflict("a failover or switchover is in progress: attach the node afterwards");
         }
         result = request.kind == RequestKind::enable ? nodes_.enable(request.node)
-                                                     : nodes_.attach(request.node, request.force);
+                                                     : nodes_.attach(request.node, request.force, request.asks_first);
         break;
     case RequestKind::detach:
         if (operations_.moves_primary()) {
@@ -306,9 +322,11 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
         return save_schedules(scheduler_.add(request));
     }
+    const Operations::Consent consent{
+        .force = request.force, .terminate = request.terminate, .asks_first = request.asks_first};
     const Operations::StartResult begun =
-        request.kind == RequestKind::promote   ? operations_.promote(request.node, request.force, request.terminate)
-        : request.kind == RequestKind::recover ? operations_.recover(request.node, request.force)
+        request.kind == RequestKind::promote   ? operations_.promote(request.node, consent)
+        : request.kind == RequestKind::recover ? operations_.recover(request.node, consent)
                                                : operations_.restart({.node = request.node,
                                                                       .force = request.force,
                                                                       .conditions = request.conditions,
@@ -505,6 +523,9 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (waiting.kind == RequestKind::promote) { // poll_waiting() tries the request again
         return late || !operations_.runs_recovery() ? std::optional(Outcome{}) : std::nullopt;
     }
+    if (waiting.kind == RequestKind::attach) { // likewise
+        return late || nodes_.can_judge(waiting.node, waiting.asked_us) ? std::optional(Outcome{}) : std::nullopt;
+    }
     if (waiting.kind == RequestKind::reconnect) {
         const OldConnections left = old_connections(shared_, waiting.node, waiting.asked_us);
         return left.idle == 0 || late ? std::optional(Outcome{.message = reconnection_text(waiting.connections, left)})
@@ -539,9 +560,12 @@ void RequestHandler::poll_waiting() {
         poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
     for (const auto &[waiting, outcome] : done) {
-        const std::optional<Outcome> now = waiting.kind != RequestKind::promote ? outcome
+        const bool was_postponed = waiting.kind == RequestKind::promote || waiting.kind == RequestKind::attach;
+        const std::optional<Outcome> now = !was_postponed ? outcome
                                            : is_for_leader(waiting.kind)
                                                ? unavailable("this pgbalancer is no longer the leader; try again")
+                                           : waiting.kind == RequestKind::attach
+                                               ? execute_on_node(waiting.request, *waiting.requester)
                                                : begin_or_wait(waiting.request, *waiting.requester, waiting.deadline);
         if (now) {
             conclude(*waiting.requester, waiting.tag, *now);
@@ -626,9 +650,9 @@ void RequestHandler::on_settled() {
             }
             request.outcome.code = AnswerCode::unavailable;
             request.outcome.message += "; but not every pgbalancer has applied the change yet";
-        } else if (const std::string gaps = request.configures ? watchdog_->gaps() : ""; !gaps.empty()) {
-            request.outcome.code = AnswerCode::unavailable;
-            request.outcome.message = fmt::format("the change was accepted, but {}", gaps);
+        } else if (const auto gaps = watchdog_->gaps(); request.configures && !gaps.text.empty()) {
+            request.outcome.code = gaps.may_have_clients ? AnswerCode::unavailable : request.outcome.code;
+            request.outcome.message = fmt::format("the change was accepted, but {}", gaps.text);
         }
         settled.push_back(request);
         return true;

@@ -79,6 +79,8 @@ class RequestHandler {
         virtual bool stopping() const = 0;
         // Called when a request has changed the nodes. Must save the state, because the answer follows.
         virtual void on_nodes_changed() = 0;
+        // Asks for a health check of the node at once.
+        virtual void suspect(int /*node*/) {}
         // Says what stopping this node's server would cause; empty if there is nothing to say.
         virtual std::string stop_warnings(int /*node*/) const { return {}; }
 
@@ -129,11 +131,11 @@ class RequestHandler {
         RequestKind kind;
         int node;
         std::chrono::nanoseconds deadline; // 0 = none
-        int64_t asked_us = 0;              // reconnect: wall-clock time of the request
+        int64_t asked_us = 0;              // reconnect, attach: wall-clock time of the request
         int connections = 0;               // reconnect: server connections at that time
         bool asked_to_wait = false;        // pause: the request gave a time to wait
         bool configures = false;           // reload: it changes parameters, which applies to all pgbalancers
-        RequestBody request = {};          // promote and cancel_operation
+        RequestBody request = {};          // attach, promote and cancel_operation
     };
     // The fields of an answer, except the tag.
     struct Outcome {

@@ -138,7 +138,7 @@ void Scheduler::begin(const Schedule &schedule) {
                                                                      .force = schedule.force,
                                                                      .conditions = schedule.conditions,
                                                                      .timeout = std::chrono::seconds(schedule.seconds)})
-                                              : operations_.promote(schedule.candidate, schedule.force, false);
+                                              : operations_.promote(schedule.candidate, {.force = schedule.force});
     if (begun.code == AnswerCode::incomplete) {
         return; // check() runs again when the canceled recovery has ended
     }

@@ -100,7 +100,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void on_ready(ChildRecord &child);
     bool take_request(ChildRecord &child, const ControlMessage &message);
     bool forward_node_suspect(const ControlMessage &message);
-    void suspect(int node);
+    void suspect(int node) override;
     bool relay(const ChildRecord &from, const ControlMessage &message);
     ChildRecord *running_child_at(ProcessAddress address) const;
     void on_reload_answer(ChildRecord &child, bool done);

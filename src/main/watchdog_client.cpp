@@ -41,6 +41,7 @@ bool concerns_all(const Event &event) {
     case EventType::resumed:
     case EventType::maintenance_began:
     case EventType::maintenance_ended:
+    case EventType::commits_given_up:
     case EventType::schedule: return event.peer < 0;
     default: return false; // other events are local, or each pgbalancer records them itself
     }
@@ -159,27 +160,30 @@ bool WatchdogClient::is_majority(const std::function<bool(const PeerVotesShm &)>
     return is_lost_by_majority(votes, parts_.config.failover_require_consensus);
 }
 
-std::string WatchdogClient::gaps() const {
+WatchdogClient::Gaps WatchdogClient::gaps() const {
     // A later request may have changed the parameters again, and the peers still have time to apply that change.
     const uint64_t revision =
         agreed_.has("parameters") ? std::min(agreed_.revisions.at("parameters"), settled_revision_) : 0;
     std::vector<std::pair<int, std::string>> reasons;
     std::string text;
+    bool may_have_clients = false;
     for (const PeerReport &peer : read_watchdog(shared_, true).peers) {
         if (const std::string_view why = why_not_applied(peer, revision); peer.number != self() && !why.empty()) {
             text +=
                 fmt::format("{}pgbalancer {} ({})", text.empty() ? "" : ", ", peer.number, peer.view.hostname.view());
             reasons.emplace_back(peer.number, why);
+            may_have_clients = may_have_clients || peer.view.state != PeerState::stopped;
         }
     }
     if (reasons.size() <= 1) {
-        return reasons.empty() ? "" : fmt::format("{} has not applied the change: {}", text, reasons.front().second);
+        return {reasons.empty() ? "" : fmt::format("{} has not applied the change: {}", text, reasons.front().second),
+                may_have_clients};
     }
     text += " have not applied the change"; // all names come first, because a long answer is truncated
     for (const auto &[number, why] : reasons) {
         text += fmt::format("; pgbalancer {}: {}", number, why);
     }
-    return text;
+    return {text, may_have_clients};
 }
 
 void WatchdogClient::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }

@@ -139,7 +139,11 @@ class WatchdogClient {
     // The same for the primary, whichever node that is for each pgbalancer.
     bool majority_has_lost_primary() const;
     // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
-    std::string gaps() const;
+    struct Gaps {
+        std::string text;
+        bool may_have_clients = false; // not all of them are shut down
+    };
+    Gaps gaps() const;
     // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
     void begin_hold();
     // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.

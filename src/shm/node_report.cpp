@@ -140,7 +140,12 @@ std::vector<NodeReport> read_node_reports(const SharedState &shared) {
 
 bool is_becoming_standby(const SharedState &shared, int index) {
     Operation last;
-    return shared.read_operation(shared.last_operation(), last) && last.state == OperationState::running &&
+    if (!shared.read_operation(shared.last_operation(), last)) {
+        return false;
+    }
+    constexpr int64_t kNextCheckUs = 2'000'000; // a health check must still show the result
+    return (last.state == OperationState::running ||
+            (last.state == OperationState::succeeded && wall_now_us() - last.ended_us < kNextCheckUs)) &&
            ((last.kind == OperationKind::recovery && last.node == index) ||
             (last.kind == OperationKind::switchover && last.old_primary == index));
 }

@@ -53,6 +53,7 @@ constexpr Name<AnswerCode> kCodes[] = {
     {AnswerCode::unavailable, "unavailable"},
     {AnswerCode::incomplete, "incomplete"},
     {AnswerCode::unknown, "unknown"},
+    {AnswerCode::loses_commits, "loses_commits"},
 };
 
 template <class Names, class Choice> std::string_view name_in(const Names &names, Choice choice) {
@@ -79,6 +80,7 @@ template <class Each> void for_each_request_field(Each each, auto &request) {
     each("if_role", request.conditions.role);
     each("if_older_than", request.conditions.older_than);
     each("schedule", request.schedule);
+    each("asks_first", request.asks_first);
     each("patient", request.wait_until_detached);
     each("terminate", request.terminate);
 }

@@ -8,11 +8,11 @@ from fnmatch import fnmatchcase
 # Each file belongs to the first area that names it.
 AREAS: dict[str, str] = {
     "pgbouncer": "pgbouncer_* console_* kubernetes_operators database_entries",
-    "watchdog": "watchdog* peers* virtual_address address_after_handover lab_checks upgrade other_instances helm_chart",
+    "watchdog": "watchdog* peers* virtual_address address_after_handover lab_checks upgrade other_instances helm_chart stalled_peers",
     "failover": """failover* switchover recovery auto_recovery first_recovery restart cluster_seeded conditions diverged_standby
         accepted_history differing_nodes hanging_restore_command living_primary maintenance node_tags operation_holds outside_command
         over_ssh server_command server_settings_in_operations shutdown_delays work_dir_unwritable server_restarts
-        lost_commits""",
+        lost_commits rolling_restart old_transactions drain_warnings synchronous_standbys ordinary_year""",
     "nodes": """nodes discovery dns_discovery lag positions many_servers moving_names providers refused_functions several_addresses
         silent_machine sleeping_servers name_lookups""",
     "routing": "routing* routed_drivers read_your_writes table_freshness* local_settings ticket strict_* standby_settings extensions",
@@ -25,7 +25,8 @@ AREAS: dict[str, str] = {
     "pools": """limits pool_sizes pool_scale fair_pools handover idle_session_timeout refused_logins login_checks administrator_login
         descriptor_shortage silent_peers many_names waits*""",
     "access": """auth* login_matrix pool_hba passwd password_command rotated_password revoked_rights server_users ldap pam
-        directory_logins login_limits known_vulnerabilities masking proxy_protocol tls* kernel_tls server_certificates""",
+        directory_logins login_limits known_vulnerabilities masking proxy_protocol tls* kernel_tls server_certificates
+        logins_in_outages rotation_at_full_pool""",
     "api": "rest_* patroni_* bctl* dashboard* sessions why* pool_metrics show_commands top advice*",
     "service": """supervisor worker_kill silent_children init* import checked_files command_values log manual_commands partial_reload
         reloaded_files configuration_mistakes refused_calls service_account systemd_unit unknown_user_id many_workers shutdown_logins

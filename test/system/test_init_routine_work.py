@@ -12,7 +12,7 @@ from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-ADVISED = {"shutdown_grace": "30s", "failover_require_writable": "on", "auto_recovery": "on"}
+ADVISED = {"shutdown_grace": "30s", "failover_require_writable": "on", "auto_recovery": "on", "auto_recovery_lossless": "on"}
 
 
 @pytest.fixture

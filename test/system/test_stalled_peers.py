@@ -43,4 +43,4 @@ def test_a_member_that_is_shut_down_is_named(peers):
     leader = peers.await_leader()
     absent, asked = (leader + 1) % 3, (leader + 2) % 3
     peers.balancers[absent].stop()
-    assert change(peers.balancers[asked]) == (1, [absent])
+    assert change(peers.balancers[asked]) == (0, [absent])

@@ -37,7 +37,7 @@ std::vector<ConfigSection> draft_failover() {
 
 ConfigSection draft_auto_recovery() {
     return {.comment = "A former primary that returns becomes a standby, unless it has commits of its own.",
-            .settings = {{"auto_recovery", "on"}}};
+            .settings = {{"auto_recovery", "on"}, {"auto_recovery_lossless", "on"}}};
 }
 
 std::vector<std::string> failover_advice(const Config &config, const ConfigSources &sources) {
@@ -53,6 +53,9 @@ std::vector<std::string> failover_advice(const Config &config, const ConfigSourc
     advise("auto_recovery", "on", "a former primary that returns stays a second primary until you recover it",
            config.recovery_command.empty() ? ", and run \"pgbalancer init\" to set recovery_command"
                                            : ", after you correct any problem that is reported for recovery");
+    if (config.auto_recovery || sources.of("auto_recovery").place.empty()) {
+        advise("auto_recovery_lossless", "on", "auto_recovery would overwrite the commits that a failover has lost");
+    }
     return advice;
 }
 

@@ -18,6 +18,8 @@ enum class Echo : uint8_t { on, off };
 // Reads a line of standard input, for bctl. On a terminal, writes the prompt to standard error first. Returns nullopt
 // at the end of the input, or if the prompt is cancelled.
 std::optional<SecretText> prompt_line(const std::string &prompt, Echo echo);
+// Shows `text` in the same way, and asks whether to continue. Returns true only for "y" or "yes".
+bool confirm(const std::string &text);
 
 // These prompt on the terminal itself, because the output of `pgbalancer` may be redirected; prompt_new_password() asks
 // twice. Both fail if there is no terminal, or if the password cannot be read.

@@ -48,7 +48,7 @@ struct OperationContext {
     // Accept the loss of writes; in a recovery, of the writes that only this server has. A restart aborts the
     // transactions that do not end in time.
     bool force = false;
-    bool terminate = false; // a switchover ends the transactions that do not end in time
+    bool terminate = false; // a switchover or restart ends the transactions that do not end in time
     CommandRunner &commands;
     uint64_t system_identifier = 0;  // the cluster's system identifier; 0 if unknown
     RestartOptions restart = {};     // used only by a restart

@@ -236,7 +236,7 @@ struct RequestBody {
     // Operation::id, or 0 for the operation that is running.
     uint64_t schedule = 0;
     bool wait_until_detached = false; // detach: answer only when the node is detached, however long that takes
-    bool terminate = false;           // promote: see OperationContext
+    bool terminate = false;           // promote, restart: see OperationContext
     bool asks_first = false;          // attach, promote, recover: answer `loses_commits` instead of giving up commits
 };
 

@@ -1,10 +1,8 @@
 #include "main/nodes/lost_commits.h"
 
-#include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/forecast.h"
-#include "main/nodes/node_table.h"
 #include "shm/node_report.h"
 
 #include <algorithm>
@@ -23,42 +21,40 @@ std::string nodes_text(const SharedState &shared, std::span<const int> nodes) {
     return text;
 }
 
-// Returns since when the node's server and the cluster's primary may have different commits.
-std::string parting_time(const SharedState &shared, int node) {
-    int64_t time_us = 0;
-    const bool was_primary = read_node_report(shared, node).snapshot.former_primary;
-    shared.for_each_event([&](const Event &event) {
-        const bool was_replaced =
-            event.type == EventType::primary_changed && event.old_primary == node && event.node != node;
-        const bool left_service =
-            event.node == node && event.type == EventType::node_status && event.text.view().starts_with("up ");
-        time_us = (was_primary ? was_replaced : left_service) ? event.time_us : time_us;
-    });
-    return time_us == 0 ? "an unknown time" : "about " + utc_time(time_us);
-}
-
-// Returns the time up to which the standby is known to have the primary's commits.
-std::string received_time(const NodeReport &standby) {
-    const int64_t received_us = standby.position.received_until_us;
-    const int64_t time_us = std::max(standby.details.replayed_commit_us,
-                                     received_us == 0 ? 0 : wall_now_us() - (monotonic_now_us() - received_us));
+// Returns since when the node's server and the cluster's primary may have different commits. After a restart of
+// pgbalancer, the history shows when the node was replaced as the primary, or else when it went out of use.
+std::string parting_time(const SharedState &shared, const NodeTable &table, int node) {
+    int64_t time_us = table.complete_until_us(node);
+    if (time_us == 0) {
+        time_us = read_node_report(shared, node).details.replayed_commit_us;
+    }
+    if (time_us == 0) {
+        shared.for_each_event([&](const Event &event) {
+            const bool has_parted = table.is_former_primary(node)
+                                        ? event.type == EventType::primary_changed && event.old_primary == node
+                                        : event.type == EventType::node_status && event.node == node &&
+                                              event.text.view().starts_with("up ");
+            time_us = has_parted ? event.time_us : time_us;
+        });
+    }
     return time_us == 0 ? "an unknown time" : "about " + utc_time(time_us);
 }
 
 } // namespace
 
-std::string loss_by_attach(const SharedState &shared, int node, std::span<const int> holders) {
+std::string loss_by_attach(const SharedState &shared, const NodeTable &table, int node, std::span<const int> holders) {
     if (holders.empty()) {
         return {};
     }
     std::vector<int> others(holders.begin(), holders.end());
     const bool was_set_back = std::erase(others, node) > 0;
     return fmt::format("this gives up the commits that node {} lacks, made since {}; {}", id_of_node(shared, node),
-                       was_set_back ? "the backup from which it was restored" : parting_time(shared, node),
+                       was_set_back ? "the backup from which it was restored" : parting_time(shared, table, node),
                        others.empty() ? "no node is known to have them" : "they are on " + nodes_text(shared, others));
 }
 
-std::string loss_by_promotion(const SharedState &shared, const Config &config, int node, bool force) {
+std::string loss_by_promotion(const SharedState &shared, const NodeTable &table, const Config &config, int node,
+                              bool force) {
     const std::vector<NodeReport> nodes = read_node_reports(shared);
     const int primary = shared.former_primary();
     const auto wal_of = [](const NodeReport &one) { return std::max(one.position.received_lsn, one.seen.lsn); };
@@ -80,16 +76,16 @@ std::string loss_by_promotion(const SharedState &shared, const Config &config, i
         }
     }
     return fmt::format("this gives up any commits that node {} lacks, made since {}; they are on {}",
-                       chosen->snapshot.id, received_time(*chosen), nodes_text(shared, holders));
+                       chosen->snapshot.id, parting_time(shared, table, chosen->index), nodes_text(shared, holders));
 }
 
-std::string loss_by_recovery(const SharedState &shared, int node) {
+std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, int node) {
     const NodeSnapshot known = read_node_report(shared, node).snapshot;
     const bool may_have_commits = known.former_primary || known.role == NodeRole::primary ||
                                   known.fault == NodeFault::diverged || known.fault == NodeFault::once_diverged;
     return may_have_commits
                ? fmt::format("this gives up any commits that are only on {}, which has had its own history since {}",
-                             nodes_text(shared, std::span(&node, 1)), parting_time(shared, node))
+                             nodes_text(shared, std::span(&node, 1)), parting_time(shared, table, node))
                : "";
 }
 

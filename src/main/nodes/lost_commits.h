@@ -5,6 +5,7 @@
 #pragma once
 
 #include "config/config.h"
+#include "main/nodes/node_table.h"
 #include "shm/shared_state.h"
 
 #include <span>
@@ -16,11 +17,12 @@ namespace pgbalancer {
 //
 // `node` is declared the primary, although `holders` have a later history. They may include `node` itself, if that was
 // set back to older data.
-std::string loss_by_attach(const SharedState &shared, int node, std::span<const int> holders);
+std::string loss_by_attach(const SharedState &shared, const NodeTable &table, int node, std::span<const int> holders);
 // `node` is promoted while there is no primary; -1 = the most advanced standby.
-std::string loss_by_promotion(const SharedState &shared, const Config &config, int node, bool force);
+std::string loss_by_promotion(const SharedState &shared, const NodeTable &table, const Config &config, int node,
+                              bool force);
 // `node` is overwritten with the primary's data.
-std::string loss_by_recovery(const SharedState &shared, int node);
+std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, int node);
 
 // Logs the loss, and adds it to the history.
 void record_loss(SharedState &shared, int node, const std::string &loss);

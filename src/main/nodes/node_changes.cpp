@@ -111,6 +111,17 @@ void NodeTable::end_restart(int index, bool restarted) {
 
 // ---- Operators ----
 
+bool NodeTable::can_judge(int index, int64_t asked_us) const {
+    const Node &node = at(index);
+    const NodeFault fault = node.published.fault;
+    const bool is_joining = fault == NodeFault::not_following || fault == NodeFault::starved;
+    if (node.server.status == NodeStatus::starting || needs_check(index) || is_joining) {
+        return false;
+    }
+    return (node.server.status == NodeStatus::up && fault == NodeFault::none) || !node.checked ||
+           node.seen.last_check_us - node.seen.last_duration_us >= asked_us;
+}
+
 NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
     Node &node = at(index);
     const std::string name = fmt::format("node {}", node.published.id);
@@ -150,7 +161,7 @@ NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
         if (!force || primary_ >= 0 || node.server.role != NodeRole::primary) {
             return refuse(explain(index, fault));
         }
-        loss = loss_by_attach(shared_, index, nodes_with_more(now, index));
+        loss = loss_by_attach(shared_, *this, index, nodes_with_more(now, index));
         if (asks_first && !loss.empty()) {
             node.admin_state = before;
             return {.code = AnswerCode::loses_commits, .message = loss};
@@ -496,6 +507,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     const bool is_unproven = published.fault == NodeFault::second_primary && primary_ >= 0 && !node.diverged;
     const bool split_brain = status == NodeStatus::quarantined && published.role == NodeRole::primary && !is_harmless &&
                              !is_unproven && published.fault != NodeFault::unproven &&
+                             (primary_ >= 0 || published.fault != NodeFault::other_cluster) &&
                              !(index == lineage_.last_primary && published.fault == NodeFault::second_primary);
     const bool is_new_split = !std::exchange(node.split_brain_logged, split_brain) && split_brain;
     if (status == before.status && published.role == before.role && !new_text && !is_new_split &&

@@ -82,6 +82,9 @@ void NodeTable::note_stored_wal() {
         if (!shared_.read_position(i, position)) {
             continue;
         }
+        if (const int64_t until_us = i == primary_ ? monotonic_now_us() : position.received_until_us; until_us != 0) {
+            node.complete_until_us = wall_now_us() - (monotonic_now_us() - until_us);
+        }
         const bool is_up = node.server.status == NodeStatus::up;
         // While the standby is up, only its own answers count: the forecast compares the value with those.
         const bool counts =

@@ -104,6 +104,8 @@ class NodeTable {
     // the start, the saved state answers.
     bool cascades(int index) const;
     bool is_former_primary(int index) const { return at(index).published.former_primary; }
+    // The wall-clock time up to which the node was seen to have all of the primary's commits; 0 = not since the start.
+    int64_t complete_until_us(int index) const { return at(index).complete_until_us; }
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -119,6 +121,9 @@ class NodeTable {
     void end_restart(int index, bool restarted);
 
     // -- From operators.
+    // Returns false if attach() might refuse the node only because no check has begun since the wall-clock time
+    // `asked_us`, or because the server is just starting.
+    bool can_judge(int index, int64_t asked_us) const;
     // For `asks_first`, see RequestBody.
     NodeAnswer attach(int index, bool force, bool asks_first = false);
     NodeAnswer enable(int index);
@@ -190,7 +195,8 @@ class NodeTable {
         bool at_once = false;
         std::optional<double> weight; // set by an operator; overrides the configured weight
         double configured_weight = 0;
-        int64_t role_set_us = 0; // when an operation set the role; health checks that began earlier are ignored
+        int64_t complete_until_us = 0; // see complete_until_us()
+        int64_t role_set_us = 0;       // when an operation set the role; health checks that began earlier are ignored
         // The following times are monotonic. 0 means that the condition does not hold now.
         std::chrono::nanoseconds starting_since{0};
         std::chrono::nanoseconds up_since{0};

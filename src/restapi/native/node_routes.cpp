@@ -62,6 +62,9 @@ std::span<const NodeField> node_fields() {
         {"role", R"({"type": "string", "enum": ["primary", "standby", "unknown"]})",
          [](Server, Node node) { return Json(name_of(node.snapshot.role)); }},
         {"is_primary", R"({"type": "boolean"})", [](Server, Node node) { return Json(node.is_primary); }},
+        {"former_primary", R"({"type": "boolean",
+            "description": "Whether the node was replaced as the primary, and has not been a standby since"})",
+         [](Server, Node node) { return Json(node.snapshot.former_primary); }},
         {"takes_writes", R"({"type": "boolean",
             "description": "Whether the node is the primary and this pgbalancer may write to it"})",
          [](Server api, Node node) { return Json(node.is_primary && accepts_writes(api.shared())); }},
@@ -194,6 +197,12 @@ std::optional<std::chrono::seconds> wait_of(const HttpRequest &request) {
                                                                    : std::nullopt;
 }
 
+// With ?keep_commits, a request that would give up commits is refused. Unlike a field of the body, an earlier release
+// ignores the parameter.
+bool keeps_commits(const HttpRequest &request) {
+    return request.parameter("keep_commits").value_or("false") != "false";
+}
+
 // Builds the supervisor request for the node in the path; `read_fields` reads the body's fields. Or returns an error
 // response.
 template <class ReadFields>
@@ -205,6 +214,7 @@ Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &ca
     }
     BodyFields body(call.request);
     RequestBody request = request_for(kind, index);
+    request.asks_first = keeps_commits(call.request);
     read_fields(body, request);
     if (auto problem = body.problem()) {
         return std::move(*problem);
@@ -290,7 +300,11 @@ Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request,
             Operation operation;
             operation.id = answer.operation;
             (void)api.shared().read_operation(answer.operation, operation);
-            return json_response(describe(operation));
+            Json body = describe(operation);
+            if (const std::string_view said = answer.message; said.find("; ") != std::string_view::npos) {
+                body.set("warning", said.substr(said.find("; ") + 2)); // the commits that are given up
+            }
+            return json_response(body);
         });
 }
 
@@ -347,6 +361,7 @@ Reply post_node_restart(ApiServer &api, ApiCall &call) {
 Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     RequestBody request = request_for(RequestKind::promote);
+    request.asks_first = keeps_commits(call.request);
     read_promotion_fields(body, request);
     const auto id = body.integer("node_id", 0, INT32_MAX);
     if (auto problem = body.problem()) {
@@ -415,11 +430,11 @@ RouteTable node_routes() {
         {get, "/api/v1/nodes/:id", Access::viewer, get_node, "Shows one node, with statistics", "NodeDetails", {}, "404"},
         {post, "/api/v1/nodes/:id/weight", Access::operate, post_node_weight, "Sets a node's share of the reads; 0 means no reads", "WeightChanged", "WeightChange", "404 503 504"},
         {post, "/api/v1/nodes/:id/detach", Access::operate, post_node_detach, "Stops sending queries to a node", "NodeChanged", "Detach", "404 409 503 504"},
-        {post, "/api/v1/nodes/:id/attach", Access::operate, post_node_attach, "Checks a node and resumes sending queries to it", "NodeChanged", "Force", "404 409 503 504"},
-        {post, "/api/v1/nodes/:id/promote", Access::operate, post_node_promote, "Makes a standby the primary", "Promotion", "PromoteNode", "404 409 503 504", "wait"},
-        {post, "/api/v1/nodes/:id/recovery", Access::operate, post_node_recovery, "Makes a node a standby of the current primary", "Recovery", "Force", "404 409 503 504", "wait"},
+        {post, "/api/v1/nodes/:id/attach", Access::operate, post_node_attach, "Checks a node and resumes sending queries to it", "NodeChanged", "Force", "404 409 503 504", "keep_commits"},
+        {post, "/api/v1/nodes/:id/promote", Access::operate, post_node_promote, "Makes a standby the primary", "Promotion", "PromoteNode", "404 409 503 504", "wait keep_commits"},
+        {post, "/api/v1/nodes/:id/recovery", Access::operate, post_node_recovery, "Makes a node a standby of the current primary", "Recovery", "Force", "404 409 503 504", "wait keep_commits"},
         {post, "/api/v1/nodes/:id/restart", Access::operate, post_node_restart, "Restarts a server", "Restart", "RestartNode", "404 409 503 504", "wait"},
-        {post, "/api/v1/failover/promote", Access::operate, post_failover_promote, "Makes the named standby, or else the most advanced standby, the primary", "Promotion", "Promote", "404 409 503 504", "wait"},
+        {post, "/api/v1/failover/promote", Access::operate, post_failover_promote, "Makes the named standby, or else the most advanced standby, the primary", "Promotion", "Promote", "404 409 503 504", "wait keep_commits"},
         {get, "/api/v1/schedules", Access::viewer, get_schedules, "Lists scheduled switchovers and restarts", "Schedules"},
         {delete_, "/api/v1/schedules/:id", Access::operate, delete_schedule, "Cancels a scheduled switchover or restart", "Done", {}, "404 503 504"},
     };

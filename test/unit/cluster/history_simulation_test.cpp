@@ -587,7 +587,7 @@ class Scenario {
             force(*instance, node);
         } else if (kind == Trouble::request_promotion) {
             const int wanted = chance_.percent(50) ? node : -1;
-            note_request(fmt::format("promote {}", wanted), operations.promote(wanted, false, false).message);
+            note_request(fmt::format("promote {}", wanted), operations.promote(wanted, {}).message);
         } else if (kind == Trouble::request_restart) {
             note_request(fmt::format("restart {}", node),
                          operations.restart({.node = node, .force = false, .conditions = {}, .timeout = {}}).message);
@@ -608,7 +608,7 @@ class Scenario {
         }
         if (!instance.machine.network.server(node).is_primary()) {
             note_request(fmt::format("promote {} --force", node),
-                         instance.operations.promote(node, true, false).message);
+                         instance.operations.promote(node, {.force = true}).message);
             return;
         }
         const NodeAnswer answer = instance.nodes.attach(node, true);
@@ -672,7 +672,8 @@ class Scenario {
             const std::vector<int> &server_of = instance->machine.network.server_of;
             if (node != primary && !servers_.streams(server_of[node], server_of[primary])) {
                 instance->machine.requested_recoveries |= 1U << server_of[node];
-                note_request(fmt::format("recover {} --force", node), instance->operations.recover(node, true).message);
+                note_request(fmt::format("recover {} --force", node),
+                             instance->operations.recover(node, {.force = true}).message);
                 break;
             }
         }

@@ -18,8 +18,8 @@ using namespace std::chrono_literals;
 
 struct StubOperations final : Operations {
     bool moving = false;
-    StartResult promote(int, bool, bool) override { return {}; }
-    StartResult recover(int, bool) override { return {}; }
+    StartResult promote(int, Consent) override { return {}; }
+    StartResult recover(int, Consent) override { return {}; }
     StartResult restart(const Restart &) override { return {}; }
     StartResult cancel(uint64_t, bool) override { return {}; }
     StartResult cancel_outcome(uint64_t) const override { return {}; }

@@ -341,7 +341,7 @@ TEST(a_follower_does_not_confirm_the_restart_of_a_standby_at_once) {
 TEST(an_operation_that_ends_before_its_release_is_agreed_reports_its_hold) {
     Instance here;
     here.lead(state_of_the_peers());
-    (void)here.operations.promote(-1, true, false);
+    (void)here.operations.promote(-1, {.force = true});
     assert_true(here.run_operation());
     assert_true((here.shared.hold() & kNodeHolds) == kHoldFailover);
     assert_true(here.operations.record().published.hold_us > 0);
@@ -351,13 +351,13 @@ TEST(an_earlier_hold_does_not_keep_a_failover_from_holding) {
     Instance here;
     here.config.restart_command = "true";
     here.lead(state_of_the_peers());
-    (void)here.operations.promote(-1, true, false);
+    (void)here.operations.promote(-1, {.force = true});
     assert_true(here.run_operation());
     // The restart of a standby begins before the release of the failover's hold is agreed.
     (void)here.operations.restart({.node = 1, .force = false, .conditions = {}, .timeout = 1s});
     assert_true(here.run_operation());
     assert_int_equal(here.shared.hold() & kNodeHolds, 0);
-    (void)here.operations.promote(-1, true, false);
+    (void)here.operations.promote(-1, {.force = true});
     assert_int_equal(here.shared.hold() & kNodeHolds, kHoldFailover);
 }
 
