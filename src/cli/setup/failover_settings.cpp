@@ -71,7 +71,7 @@ std::vector<std::string> automatic_actions(const Config &config) {
     }
     actions.emplace_back(
         config.auto_recovery && !config.recovery_command.empty()
-            ? "An old primary that returns without commits of its own is made a standby (auto_recovery)."
+            ? "An old primary that returns without commits of its own becomes a standby (auto_recovery)."
             : "An old primary that returns accepts writes from direct connections until you recover it.");
     return actions;
 }
