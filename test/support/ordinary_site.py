@@ -11,7 +11,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
+from typing import Any, cast
 
 import psycopg
 
@@ -55,7 +55,7 @@ class Servers(MovingCluster):
         """Gives a stopped server an empty data directory at another path."""
         server.data = server.directory / "upgraded"
         processes.run_as_server_user(["mkdir", "-m", "700", server.data])
-        with open(self._keeper.args[-1], "a") as listed:
+        with open(cast(list[str], self._keeper.args)[-1], "a") as listed:
             listed.write(f"{server.data}\n")
 
     def upgrade(self, server: PostgresServer) -> None:
@@ -86,11 +86,11 @@ def shut_down(server: PostgresServer) -> None:
 class _Writer(Writer):
     """Begins no transaction while another thread holds `turn`."""
 
-    def __init__(self, *arguments):
+    def __init__(self, *arguments: Any):
         super().__init__(*arguments)
         self.turn = threading.Lock()
 
-    def act(self, connection):
+    def act(self, connection: psycopg.Connection) -> None:
         with self.turn:
             super().act(connection)
 
@@ -98,11 +98,11 @@ class _Writer(Writer):
 class _Visitor(Reader):
     """Logs in anew for each read, except while another thread holds `turn`."""
 
-    def __init__(self, *arguments):
+    def __init__(self, *arguments: Any):
         super().__init__(*arguments)
         self.turn = threading.Lock()
 
-    def act(self, connection):
+    def act(self, connection: psycopg.Connection) -> None:
         with contextlib.ExitStack() as stack:
             if self.turn.acquire(blocking=False):
                 stack.callback(self.turn.release)
@@ -112,10 +112,12 @@ class _Visitor(Reader):
 
 class _Writers(Writers):
     kind = _Writer
+    clients: list[Any]
 
 
 class _Visitors(Readers):
-    kind = _Visitor
+    kind: Any = _Visitor
+    clients: list[Any]
 
 
 @contextlib.contextmanager
@@ -139,7 +141,7 @@ class Application:
         self.visitors = _Visitors(self, "shop", 1, pause=0.5, application_name="visitor")
         self.groups = (self.writers, self.readers, self.visitors)
 
-    def connect(self, application_name: str, **parameters) -> psycopg.Connection:
+    def connect(self, application_name: str, **parameters: Any) -> psycopg.Connection:
         sslmode = next(self._sslmodes[application_name])
         login = {"user": "app", "password": self.password, "sslmode": sslmode, "application_name": application_name}
         return psycopg.connect(host=HOST, port=self._port, autocommit=True, **login, **parameters)
@@ -161,7 +163,7 @@ class Application:
 
     def lost_commits(self, server: PostgresServer) -> set[tuple[int, int]]:
         acknowledged = {(writer.number, number) for writer in self.writers.clients for number in writer.committed.copy()}
-        return acknowledged - set(server.query("SELECT writer, number FROM ledger", dbname="shop"))
+        return acknowledged.difference(server.query("SELECT writer, number FROM ledger", dbname="shop"))
 
 
 def procedures() -> dict[str, list[str]]:
@@ -208,7 +210,7 @@ class Site:
         primary = self.primary
         return [server for server in self.servers.nodes if server is not primary]
 
-    def configure(self, **settings: str | int | Path) -> None:
+    def configure(self, **settings: object) -> None:
         """Edits pgbalancer.conf."""
         text = self.installation.conf.read_text()
         for name, value in settings.items():
@@ -230,6 +232,11 @@ class Site:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=environment, timeout=DEADLINE * PATIENCE)
         assert done.returncode == 0, f"{command} exited with {done.returncode}:\n{done.stdout}{done.stderr}"
         return done.stdout
+
+    def request(self, command: str) -> None:
+        """Runs a bctl command that counts as the administrator's."""
+        self.commands.append(command)
+        print(self.shell(command))
 
     def reboot_standby(self, standby: PostgresServer) -> None:
         """Meanwhile the application works, and the primary removes the WAL that nothing keeps."""
@@ -257,8 +264,7 @@ class Site:
                 for number, server in enumerate(self.servers.nodes):
                     self.configure(**{f"backend_port{number}": server.port, f"backend_data_directory{number}": server.data})
             elif command.startswith("bctl "):
-                self.commands.append(command)
-                print(self.shell(re.sub(r"(?<= )[012]\b", lambda node: numbers[int(node[0])], command)))
+                self.request(re.sub(r"(?<= )[012]\b", lambda node: numbers[int(node[0])], command))
             else:
                 command = re.sub(r"-h (\w+)", lambda host: f"-h {HOST} -p {hosts[host[1]].port}", command)
                 self.shell(re.sub(r"host=(\w+)", lambda host: f"host={HOST} port={hosts[host[1]].port}", command))

@@ -125,16 +125,21 @@ def work_carelessly(year: Year, site: Site) -> None:
 
 def crash(year: Year, site: Site) -> None:
     primary, standby = site.primary, site.standbys[0]
-    with year.event("Crash of the primary", interrupts=True):
-        if site.synchronous:
+    with year.event("Crash of the primary between writes", interrupts=True):
+        with held_back(site.application.writers):
+            await_condition(lambda: not site.application.lost_commits(standby), DEADLINE, "a standby has all commits")
             end(primary, signal.SIGKILL)
-        else:
-            # Asynchronous replication keeps only the commits that have reached a standby.
-            with held_back(site.application.writers):
-                await_condition(lambda: not site.application.lost_commits(standby), DEADLINE, "a standby has all commits")
-                end(primary, signal.SIGKILL)
         await_failover(site)
         primary.start()
+    # Only synchronous replication keeps every acknowledged commit at any moment. The crashed server may then have an
+    # unacknowledged commit of its own, which is not overwritten without a request.
+    if site.synchronous:
+        primary = site.primary
+        with year.event("Crash of the primary during writes", interrupts=True):
+            end(primary, signal.SIGKILL)
+            await_failover(site)
+            await_condition(lambda: "running" not in site.shell("bctl operations").split("\t"), DEADLINE, "the failover has ended")
+            site.request(f"bctl nodes recover {site.servers.nodes.index(primary)}")
 
 
 def upgrade(year: Year, site: Site) -> None:
