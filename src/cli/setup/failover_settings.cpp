@@ -32,12 +32,14 @@ std::vector<ConfigSection> draft_failover() {
             {.comment = "A primary that was shut down cleanly, as by a package update, gets this long to return.",
              .settings = {{"shutdown_grace", kShutdownGrace}}},
             {.comment = "An automatic failover promotes no standby on which commits would wait or fail.",
-             .settings = {{"failover_require_writable", "on"}}}};
+             .settings = {{"failover_require_writable", "on"}}},
+            {.comment = "auto_recovery overwrites no server that has a commit which the primary lacks.",
+             .settings = {{"auto_recovery_lossless", "on"}}}};
 }
 
 ConfigSection draft_auto_recovery() {
     return {.comment = "A former primary that returns becomes a standby, unless it has commits of its own.",
-            .settings = {{"auto_recovery", "on"}, {"auto_recovery_lossless", "on"}}};
+            .settings = {{"auto_recovery", "on"}}};
 }
 
 std::vector<std::string> failover_advice(const Config &config, const ConfigSources &sources) {
