@@ -38,7 +38,7 @@ QUICK = """
     pgbouncer_ini::includes* console_protocol::the_columns* console_protocol::drivers*
     peers::all_start* peers::a_node_is_detached* watchdog::another_machine*
     failover::a_standby_takes_the_place*crash* failover::with_synchronous* switchover::they_change_places* recovery::the_old_primary*
-    nodes::a_detached* nodes::decisions*
+    server_restarts::*cleanly*alone* nodes::a_detached* nodes::decisions*
     routing_table routing_told_to_clients table_freshness_seeded::*[[]0] local_settings::*[[]0]
     migrations::*pgjdbc*same* migrations::*parameter_types* schema_change_wait::readers_pass* busy_application::*[[]7]
     catalog_cost::a_migration* catalog_cost::*one_catalog_query*2*
@@ -66,6 +66,7 @@ NO_SECOND_TRY = """
     moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
     top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
     replication_connection::roles_without* settings::*role* rest_sql::*leak* waits* conditions::*restored_from_a_backup*
+    ordinary_year lost_commits
 """
 
 

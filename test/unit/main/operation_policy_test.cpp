@@ -89,7 +89,7 @@ constexpr StandbyView kNone{}; // down, or a primary
 struct Moment {
     std::chrono::seconds at;
     std::vector<StandbyView> nodes;
-    uint64_t primary;
+    uint32_t primary; // the number of promotions so far
     int told;
     std::chrono::seconds check_at; // 0 = not needed
 };
@@ -111,12 +111,17 @@ TEST(an_idle_standby_is_repointed) {
           {309s, {kNone, kIdle}, 1, -1, 608s}}},
         {"and again when the primary has changed",
          {{1s, {kNone, kIdle}, 1, -1, 8s}, {8s, {kNone, kIdle}, 1, 1, 0s}, {99s, {kNone, kIdle}, 2, 1, 0s}}},
-        {"and when it had received and lost it",
+        {"not without a promotion", {{1s, {kIdle}, 0, -1, 0s}, {99s, {kIdle}, 0, -1, 0s}}},
+        {"not when it is first seen on the primary's timeline", {{1s, {{.standby = true, .timeline = 2}}, 1, -1, 0s}}},
+        {"but when it has the new timeline only from an archive",
+         {{1s, {kReceives}, 0, -1, 0s}, {2s, {{.standby = true, .timeline = 2}}, 1, -1, 9s}}},
+        {"when it had received and lost it, only after another promotion",
          {{1s, {kIdle}, 1, -1, 8s},
           {8s, {kIdle}, 1, 0, 0s},
           {9s, {kReceives}, 1, -1, 0s},
-          {20s, {kIdle}, 1, -1, 27s},
-          {27s, {kIdle}, 1, 0, 0s}}},
+          {10s, {kIdle}, 1, -1, 0s},
+          {20s, {kIdle}, 2, -1, 27s},
+          {27s, {kIdle}, 2, 0, 0s}}},
         {"not when it was only away",
          {{1s, {kIdle}, 1, -1, 8s}, {8s, {kIdle}, 1, 0, 0s}, {9s, {kNone}, 1, -1, 0s}, {20s, {kIdle}, 1, -1, 308s}}},
         {"one after the other",
@@ -127,7 +132,7 @@ TEST(an_idle_standby_is_repointed) {
     for (const Case &c : cases) {
         RejoinWatch watch;
         for (const Moment &m : c.moments) {
-            const RejoinDecision decision = watch.check(m.nodes, m.primary, 2, m.at);
+            const RejoinDecision decision = watch.check(m.nodes, m.primary, m.primary + 1, m.at);
             const auto check_at = decision.check_at.value_or(0s);
             if (decision.node != m.told || check_at != m.check_at) {
                 fail_msg("%s, at %lld s: node %d, look again at %lld s", c.what, static_cast<long long>(m.at.count()),
