@@ -9,6 +9,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import chart  # noqa: E402
 from crowd import Client, error_text, first_value, message  # noqa: E402
 from figures import Samples, cpu_verdict, freshness_verdicts, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
 from figures import application_verdicts  # noqa: E402
@@ -259,6 +260,15 @@ class Protocol(unittest.TestCase):
         with self.assertRaises(ValueError):
             first_value([(b"Z", b"I")])
         self.assertEqual(error_text(b""), "????? ?")
+
+
+class Chart(unittest.TestCase):
+    def test_the_published_chart_shows_the_published_tables(self):
+        doc = Path(__file__).resolve().parents[2] / "doc"
+        self.assertEqual((doc / "benchmarks.svg").read_text(), chart.draw((doc / "BENCHMARKS.md").read_text()))
+
+    def test_a_run_without_a_comparison_has_no_chart(self):
+        self.assertEqual(chart.draw("| Reads | Throughput |\n|---|---|\n\n"), "")
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from figures import (
 )
 
 _TITLES = {"pgpool": "pgpool-II", "haproxy": "HAProxy"}
+_RATIOS = ["Throughput", "Pooler CPU", "Server CPU"]
 _SERVER_CPU = "Server CPU µs per transaction"
 
 
@@ -358,13 +359,27 @@ def _sent(routes: list[list]) -> str:
     return "; ".join(shares)
 
 
+def _workload(cell: str) -> str:
+    """What a user would call a cell of pgbench's reads. Other cells keep their names."""
+    protocols = {"simple": "Plain queries", "extended": "Queries with parameters", "prepared": "Prepared statements"}
+    match cell.split("-", 2):
+        case ["connect", transport]:
+            return "A new TLS connection for each query" if transport == "tls" else "A new connection for each query"
+        case ["tls", protocol] if protocol in protocols:
+            return f"{protocols[protocol]}, 16 TLS clients"
+        case [protocol, clients, *variant] if protocol in protocols:
+            detail = "".join({"busy": ", busy machine", "on-8": ", pool of 8"}.get(name, f", {name}") for name in variant)
+            return f"{protocols[protocol]}, {clients} client{'' if clients == '1' else 's'}{detail}"
+    return cell
+
+
 def _against_pgbouncer(part: dict | None, proxy: str) -> list[list[str]]:
     samples = Samples(part["samples"] if part else [])
     rows = []
     for cell in sorted({sample["cell"] for sample in part["samples"]} if part else []):
-        tps, *cpu = (samples.ratio(cell, proxy, "pgbouncer", name) for name in ("tps", "cpu_us", "server_cpu_us", "total_cpu_us"))
+        tps, *cpu = (samples.ratio(cell, proxy, "pgbouncer", name) for name in ("tps", "cpu_us", "server_cpu_us"))
         if tps and all(cpu):
-            rows.append([cell, _spread(tps, 2), *(f"{ratio.median:.2f}" for ratio in cpu)])
+            rows.append([_workload(cell), _spread(tps, 1), *(f"{ratio.median:.1f}" for ratio in cpu)])
     return rows
 
 
@@ -372,27 +387,33 @@ def _single_figures(run: dict) -> list[list[str]]:
     rows = []
     for idle in run["idle"]:
         if not idle.get("error"):
-            what = f"idle client of {idle['proxy']}" + (", with state" if idle["state"] else "")
-            rows.append([what, f"{idle['bytes_per_client']['total']:.0f} bytes"])
+            what = f"Memory of an idle client of {idle['proxy']}" + (", with state" if idle["state"] else "")
+            rows.append([what, f"{idle['bytes_per_client']['total'] / 1024:.1f} KiB"])
     applications = Samples((run.get("applications") or {}).get("samples", []))
-    for cell in ("app-first-sight-orm", "app-first-sight-short"):
+    for cell, what in ("app-first-sight-orm", "2 KB"), ("app-first-sight-short", "short"):
         if own := applications.spread(cell, "pgbalancer", "cpu_us"):
-            rows.append([f"{cell}: pooler CPU", f"{own.median:.0f} µs"])
+            rows.append([f"Pooler CPU for a {what} SELECT never seen before", f"{round(own.median, -1):.0f} µs"])
     routing = run.get("routing") or {"samples": [], "sent": []}
-    for cell in routing["sent"]:
-        if more := Samples(routing["samples"]).difference((cell, "routing"), (cell, "one"), "cpu_us"):
-            rows.append([f"{cell}: pooler CPU added by routing", f"{more.median:.1f} µs"])
+    added = [Samples(routing["samples"]).difference((cell, "routing"), (cell, "one"), "cpu_us") for cell in routing["sent"]]
+    if medians := [more.median for more in added if more]:
+        rows.append(["Pooler CPU to route a read to a standby", f"{min(medians):.0f} to {max(medians):.0f} µs"])
     for row in (run.get("freshness") or {}).get("fresh-stale", []):
-        rows.append([f"stale reads with `read_your_writes = {row['mode']}`", f"{row['stale']} of {row['reads']}"])
+        rows.append([f"Stale reads with `read_your_writes = {row['mode']}`", f"{row['stale']} of {row['reads']}"])
     return rows
 
 
 def summary(run: dict) -> str:
     """What the document keeps of a run. The rest is printed, and is in --json."""
     rows = _against_pgbouncer(run, "pgbalancer") + _against_pgbouncer(run.get("connections"), "2 workers")
-    rows += [[f"{cell} through pgpool-II", *figures] for cell, *figures in _against_pgbouncer(run, "pgpool") if cell == "simple-16"]
-    ratios = _table(["÷ pgbouncer", "throughput", "pooler CPU", "server CPU", "both"], rows)
-    return "\n".join([_origin(run), ratios, _table(["figure", "median"], _single_figures(run))])
+    compared = _workload("simple-16")
+    rows += [[f"pgpool-II: {name}", *figures] for name, *figures in _against_pgbouncer(run, "pgpool") if name == compared]
+    ratios = _table(["Reads of one row", *_RATIOS], rows)
+    return "\n".join([_origin(run), ratios, _table(["Figure", "Median"], _single_figures(run))])
+
+
+def charted(run: dict) -> str:
+    """The tables that the chart of a run shows."""
+    return summary(run) + "\n" + _table(["Applications", *_RATIOS], _against_pgbouncer(run.get("applications"), "pgbalancer"))
 
 
 def sections(run: dict) -> list[str]:

@@ -27,6 +27,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import applications  # noqa: E402
 import catalog_cost  # noqa: E402
+import chart  # noqa: E402
 import connections  # noqa: E402
 import freshness  # noqa: E402
 import idle  # noqa: E402
@@ -39,7 +40,7 @@ import skew  # noqa: E402
 from proxies import CONTESTANTS, PgBalancer, PgBouncer, Proxy, Setup, Unavailable, pgbalancer_version  # noqa: E402
 from schemas import Servers  # noqa: E402
 from stage import stage  # noqa: E402
-from support.paths import ROOT  # noqa: E402
+from support.paths import BUILD, ROOT  # noqa: E402
 from throughput import CELLS, CLIENTS, Cell, Sample, Tournament  # noqa: E402
 
 IDLE_CELLS = ["idle-plain", "idle-state"]
@@ -49,6 +50,7 @@ FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD
 FRESHNESS_CELLS += [mixed.SHARE_CELL, mixed.CAPACITY_CELL, mixed.STRICT_CELL, *migrations.CELLS]
 ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
+CHART = "benchmarks.svg"
 
 
 def say(text: str) -> None:
@@ -74,7 +76,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients, small catalogs: a try-out")
     parser.add_argument("--json", type=Path, help="write everything recorded to this file")
     parser.add_argument("--from-json", type=Path, help="measure nothing, report a recorded run")
-    parser.add_argument("--update-doc", action="store_true", help=f"put a summary into doc/{DOCUMENT.name}")
+    parser.add_argument("--update-doc", action="store_true", help=f"put a summary into doc/{DOCUMENT.name}, and redraw its chart")
     chosen = parser.parse_args()
     if chosen.quick:
         chosen.rounds, chosen.seconds, chosen.scale, chosen.idle_clients = 3, 1, 1, "200,1000"
@@ -324,8 +326,13 @@ def main() -> None:
     if chosen.json:
         chosen.json.write_text(json.dumps(record, indent=1) + "\n")
     print("\n".join(report.sections(record)))
+    if picture := chart.draw(report.charted(record)):
+        BUILD.mkdir(parents=True, exist_ok=True)
+        (BUILD / CHART).write_text(picture)
+        say(f"the chart is in {BUILD / CHART}")
     if chosen.update_doc:
         put_into_document(report.summary(record))
+        DOCUMENT.with_name(CHART).write_text(chart.draw(DOCUMENT.read_text()))
 
 
 if __name__ == "__main__":
