@@ -471,7 +471,10 @@ SERVICE_USER ?= postgres
 
 # Pages that earlier versions have installed: in $(docdir) itself, or under names that are no longer used.
 merged_pages := $(addsuffix .md,CLIENT_RULES INSTALLING LIFE_OF_A_QUERY LOGINS MOVING_IN NODES REST_API_FACES TLS)
-former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)) $(merged_pages) $(merged_pages:%=doc/%))
+# Pages that are now in doc/dev. A short page at each former path links there; a symbolic link would break their relative links.
+moved_pages := $(addsuffix .md,DEPENDENCIES PROCESS_MODEL TESTING WORKER)
+former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)) $(moved_pages) $(merged_pages) \
+    $(merged_pages:%=doc/%))
 
 .PHONY: install install-pgbouncer install-files uninstall dist deb image image-pgbouncer clean distclean
 install: all install-files
@@ -485,14 +488,17 @@ install-pgbouncer: install
 
 install-files:
 	rm -f $(former_documentation)
-	install -d $(DESTDIR)$(sysconfdir)/pgbalancer $(DESTDIR)$(docdir)/doc $(DESTDIR)$(systemdsystemunitdir) \
+	install -d $(DESTDIR)$(sysconfdir)/pgbalancer $(DESTDIR)$(docdir)/doc/dev $(DESTDIR)$(systemdsystemunitdir) \
 	    $(DESTDIR)$(mandir)/man1 $(DESTDIR)$(mandir)/man5 $(DESTDIR)$(mandir)/man8 $(DESTDIR)$(datadir)/bash-completion/completions \
 	    $(DESTDIR)$(datadir)/pgbalancer/prometheus $(DESTDIR)$(datadir)/pgbalancer/grafana \
 	    $(DESTDIR)$(datadir)/pgbalancer/container
 	install -m 644 conf/pgbalancer.conf.sample $(DESTDIR)$(sysconfdir)/pgbalancer
 	install -m 755 $(wildcard conf/*_command.sample) $(DESTDIR)$(sysconfdir)/pgbalancer
-	install -m 644 README.md LICENSE $(DESTDIR)$(docdir)
-	install -m 644 $(wildcard doc/*.md doc/*.png) $(DESTDIR)$(docdir)/doc
+	install -m 644 README.md CONTRIBUTING.md LICENSE $(DESTDIR)$(docdir)
+	install -m 644 $(wildcard doc/*.md doc/*.png doc/*.svg) $(DESTDIR)$(docdir)/doc
+	install -m 644 $(wildcard doc/dev/*.md) $(DESTDIR)$(docdir)/doc/dev
+	for page in $(moved_pages); do \
+	    echo "See [dev/$$page](dev/$$page)." > $(BUILD)/$$page && install -m 644 $(BUILD)/$$page $(DESTDIR)$(docdir)/doc || exit 1; done
 	install -m 644 doc/bctl.1 $(DESTDIR)$(mandir)/man1
 	install -m 644 doc/pgbalancer.conf.5 $(DESTDIR)$(mandir)/man5
 	install -m 644 doc/pgbalancer.8 doc/pgbalancer-server.8 $(DESTDIR)$(mandir)/man8

@@ -216,10 +216,10 @@ constexpr Parameter kTable[] = {
     {"num_init_children", pooling, IntType{&Config::num_init_children, 1, 1024, available_cpus}, kRestart,
      "Number of worker processes.",
      "Unlike in pgpool-II, one worker serves many clients. 'auto' starts one worker per available CPU core, or fewer if the pools are "
-     "small. See PROCESS_MODEL.md."}),
+     "small. See dev/PROCESS_MODEL.md."}),
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kReloadToRaise,
-     "Maximum number of server connections per worker, for all nodes together.",
-     "RECIPES.md explains how to choose the value. To raise max_pool by more than 256 in total, restart pgbalancer."},
+     "Maximum number of pooled server connections per worker, for all nodes together.",
+     "POOLING.md explains how to choose the value. To raise max_pool by more than 256 in total, restart pgbalancer."},
     {"io_uring", pooling, choice<&Config::io_uring>(kIoUringModes), kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
      "'auto' uses io_uring if the kernel allows it. Many containers forbid io_uring; check the startup log."},
@@ -349,7 +349,7 @@ constexpr Parameter kTable[] = {
      "Empty means the name that the client gave."},
     {"database_hostname", database_entries, ListType{&DatabaseConfig::hostnames, ListKind::hosts}, kGuardedReload,
      "Host names, addresses or socket directories of the servers of database N.",
-     "These servers get no health checks, read balancing or failover; see 'plain servers' in OPERATIONS.md. If empty, the database uses "
+     "These servers get no health checks, read balancing or failover; see 'plain servers' in POOLING.md. If empty, the database uses "
      "the nodes (backend_hostnameN)."},
     {"database_port", database_entries, PortType{&DatabaseConfig::port}, kGuardedReload,
      "Port of the servers in database_hostnameN."},

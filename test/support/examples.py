@@ -41,13 +41,16 @@ def run_shell(command: str, names: dict[str, str], **how: Any) -> subprocess.Com
 
 
 def code_blocks(page: str) -> dict[str, list[str]]:
-    """The fenced blocks of a Markdown page, by the heading above them. A block that is only indented is an error."""
+    """The fenced blocks of a Markdown page, by the heading above them. A block that is only indented is an error.
+
+    Blocks marked `output` show what a command prints, and are left out.
+    """
     blocks: dict[str, list[str]] = {}
     heading = ""
-    for found in re.finditer(r"^ *```\w*\n(?P<block>(?s:.*?))^ *```$|^#+ (?P<heading>.*)|^(?: {4}|\t| *~~~).*", page, re.M):
+    for found in re.finditer(r"^ *```(?P<kind>\w*)\n(?P<block>(?s:.*?))^ *```$|^#+ (?P<heading>.*)|^(?: {4}|\t| *~~~).*", page, re.M):
         assert found.lastgroup, f"not in a fenced block: {found[0]}"
         if found["heading"]:
             heading = found["heading"]
-        else:
+        elif found["kind"] != "output":
             blocks.setdefault(heading, []).append(textwrap.dedent(found["block"]))
     return blocks

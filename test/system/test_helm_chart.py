@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import os
+import shlex
 import shutil
 import signal
 import ssl
@@ -16,6 +17,7 @@ import yaml
 from support import processes
 from support.authority import Authority
 from support.cancels import await_peers, count_canceled
+from support.examples import code_blocks
 from support.freshness import await_standby, pause_replay
 from support.paths import BUILD, ROOT, pgbalancer_binary
 from support.ports import free_port, is_listening
@@ -180,3 +182,13 @@ def test_the_api_server_accepts_the_objects_under_the_restricted_profile(api_ser
         assert status == 201, text
     del pod["spec"]["securityContext"]["seccompProfile"]
     assert "violates PodSecurity" in create(pod)[1]
+
+
+def test_the_command_of_the_manual_makes_the_objects_that_it_shows():
+    page = (ROOT / "doc/KUBERNETES.md").read_text()
+    (block,) = code_blocks(page)["Installing the chart"]
+    release, chart, *options = shlex.split(block.split("helm install")[1].replace("\\\n", ""))
+    assert ROOT / chart == CHART
+    done = helm("template", release, *options)
+    made = [f"{one['kind']}/{one['metadata']['name']}" for one in yaml.safe_load_all(done.stdout) if one]
+    assert made == page.split("```output")[1].split("```")[0].split(), done.stderr

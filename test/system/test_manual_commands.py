@@ -1,4 +1,4 @@
-"""doc/QUICK_START.md and doc/RECIPES.md, followed command by command on machines with Debian's PostgreSQL and a real sshd.
+"""The README and the guides, followed command by command on machines with Debian's PostgreSQL and a real sshd.
 
 A machine is a set of namespaces whose root is an overlay of this system's. Its accounts, files and network disappear with it, so the
 commands run with the host names, ports and paths of the pages. Only the PostgreSQL version, the placeholders in capitals and systemctl
@@ -6,11 +6,13 @@ are replaced.
 """
 
 import contextlib
+import json
 import os
 import re
 import shutil
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psycopg
@@ -24,25 +26,31 @@ from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-PAGES = [code_blocks((ROOT / "doc" / name).read_text()) for name in ("QUICK_START.md", "RECIPES.md")]
-BLOCKS = PAGES[0] | PAGES[1]
+GUIDES = """../README QUICK_START RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK DATA_LOSS PATRONI WATCHDOG
+    KUBERNETES DEPLOYMENT""".split()
+PAGES = [code_blocks((ROOT / "doc" / f"{name}.md").read_text()) for name in GUIDES]
+BLOCKS = {heading: blocks for page in PAGES for heading, blocks in page.items()}
 # Heading: the number of its blocks, and the reason.
 NOT_RUN = {
+    "pgbalancer": (1, "builds the project, and runs these tests"),
+    "Installing the chart": (1, "needs Kubernetes; test_helm_chart.py renders the chart with these options"),
+    "The virtual address": (1, "the init script starts pgbalancer in this way"),
     "Installing": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
     "Container": (1, "builds the image; test/packages/run-image runs it (make check-image)"),
     "From source": (1, "builds the project; make deb configures and installs it in the same way"),
 }
 FOLLOWED: set[str] = set()
 
-INIT = BLOCKS["The first query"][1]
+INIT = BLOCKS["The first query"][2]
 CONF = "/etc/pgbalancer/pgbalancer.conf"
 LOGGED_IN = "HOME=/root/logged_in"  # keeps a saved login away from the pages' commands, which need none
-ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13"}
+ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13", "pool2": "192.0.2.14", "pool3": "192.0.2.15"}
 PASSWORDS = {"postgres": "top secret", "app": "app-secret", "replicator": "copy"}
 NAMES = {
     " 15 main": f" {postgres_major()} main",
     "/15/main": f"/{postgres_major()}/main",
     "systemctl restart pgbalancer": "/etc/init.d/pgbalancer restart",
+    "systemctl start pgbalancer": "/etc/init.d/pgbalancer start",
     "USER": "app",
     "DATABASE": "postgres",
     "DIR": "/tmp/second",
@@ -63,7 +71,7 @@ for private in dev/shm run tmp root home var/log var/lib etc/postgresql etc/pgba
 done
 chmod 1777 root/tmp root/dev/shm
 chmod 700 root/root
-case $2 in pool) cp --remove-destination "$1/pgbalancer" "$1/pgbalancer-server" "$1/bctl" root/usr/bin ;; esac
+case $2 in pool*) cp --remove-destination "$1/pgbalancer" "$1/pgbalancer-server" "$1/bctl" root/usr/bin ;; esac
 hostname "$2"
 exec chroot root sh -c 'echo booted; exec env --ignore-signal=CHLD sleep infinity'
 """
@@ -78,7 +86,7 @@ built_in=$(pgbalancer --help | grep -o '/[^ ]*/pgbalancer.conf' | head -n 1 | xa
 """
 INSTALL_POSTGRES = """
 install -d -o postgres -g postgres /var/lib/postgresql /run/postgresql
-pg_createcluster 15 main --locale C.UTF-8 -o listen_addresses='*' -o ssl=off -o wal_log_hints=on -o wal_keep_size=64MB \\
+pg_createcluster 15 main --locale C.UTF-8 -o listen_addresses='*' -o ssl=off \\
     -o shared_buffers=16MB -o fsync=off -o password_encryption=scram-sha-256 -- --no-sync --wal-segsize=1
 """
 # Faster than pg_ctlcluster, which waits for two seconds.
@@ -206,9 +214,10 @@ class Site:
 
 
 def install_postgres(machine: Machine) -> None:
-    """Includes the quick start's lines for pg_hba.conf."""
+    """Includes the quick start's lines for pg_hba.conf and postgresql.conf."""
     machine.run(INSTALL_POSTGRES + START_SSHD)
     machine.run("cat >> /etc/postgresql/15/main/pg_hba.conf", BLOCKS["The first query"][0])
+    machine.run("cat >> /etc/postgresql/15/main/postgresql.conf", BLOCKS["The first query"][1])
 
 
 def start_primary(machine: Machine) -> None:
@@ -219,6 +228,8 @@ def start_primary(machine: Machine) -> None:
         CREATE ROLE app LOGIN PASSWORD '{PASSWORDS["app"]}';
         CREATE TABLE written (n int);
         GRANT ALL ON written TO app;
+        CREATE TABLE orders (id int);
+        ALTER TABLE orders OWNER TO app;
     """)  # fmt: skip
 
 
@@ -248,9 +259,9 @@ def servers(site):
 
 
 @contextlib.contextmanager
-def installed(site: Site, primary: Machine):
+def installed(site: Site, primary: Machine, name: str = "pool"):
     """A machine on which the package has just been installed."""
-    with site.machine("pool") as machine:
+    with site.machine(name) as machine:
         script = (ROOT / "conf/pgbalancer.init.in").read_text()
         machine.write("/etc/init.d/pgbalancer", translated(script, {"@bindir@": "/usr/bin", "@sysconfdir@": "/etc"}))
         machine.run(INSTALL_PGBALANCER)
@@ -286,7 +297,7 @@ def steps(request, pool):
 
 
 def test_every_block_is_run_or_has_a_reason():
-    assert PAGES[0].keys().isdisjoint(PAGES[1])
+    assert len(BLOCKS) == sum(map(len, PAGES)), "two pages have commands under the same heading"
     others = {heading: len(blocks) for heading, blocks in BLOCKS.items() if heading not in FOLLOWED}
     assert others == {heading: count for heading, (count, _) in NOT_RUN.items()}
 
@@ -303,6 +314,7 @@ class TestAfterInit:
     @follows("The first query")
     def test_recipe_first_query(self, servers, pool, steps):
         assert next(steps) in servers[0].run("cat /etc/postgresql/15/main/pg_hba.conf")
+        assert next(steps) in servers[0].run("tail /etc/postgresql/15/main/postgresql.conf")
         assert next(steps) == INIT
         assert "db2.example.com" in pool.run(next(steps), user="app")
         assert "db2.example.com" in pool.run(next(steps))
@@ -375,11 +387,43 @@ class TestAfterInit:
 
     @follows("Choose pool sizes")
     def test_recipe_pool_sizes(self, pool, steps):
-        assert "100" in pool.run(next(steps))
-        pool.configure(next(steps))
         pool.run(next(steps))
-        assert re.search(r"\b48\b", pool.run(next(steps)))
+        assert "20" in pool.run("bctl config get default_pool_size")
+        assert "100" in pool.run(next(steps))
         assert pool.admits()
+        pool.run(next(steps))
+
+    @follows("Databases and users with settings of their own")
+    def test_a_database_on_a_plain_server(self, pool, steps):
+        pool.configure(next(steps))
+        pool.run("bctl reload")
+        assert pool.ask("SELECT pg_is_in_recovery()", dbname="reports")
+        pool.run(f"sed -i -E '/^(database|user)_/d' {CONF}; bctl reload")
+
+    @follows("Reads on standbys", "Top statements and advice", "Prometheus")
+    def test_looking_at_the_traffic(self, pool, steps):
+        assert "locks" in pool.run(next(steps), user="app")
+        pool.ask("SELECT count(*) FROM orders")
+        assert "FROM orders" in pool.run(next(steps))
+        assert 'hostname="db2.example.com"} 1' in pool.run(next(steps))
+
+    @follows("Tickets", "WAIT FOR LSN")
+    def test_passing_a_commit_to_another_session(self, pool, steps):
+        for block in steps:
+            asking, telling = block.splitlines()
+            with pool.connect() as writer, pool.connect() as reader:
+                writer.execute("INSERT INTO written VALUES (1)")
+                (position,) = writer.execute(asking).fetchone()
+                reader.execute(re.sub("'.*'", f"'{position}'", telling))
+
+    @follows("Migrations")
+    def test_readers_pass_a_blocked_migration(self, pool, steps):
+        with ThreadPoolExecutor() as background, pool.connect("db1") as reader:
+            reader.execute("BEGIN; SELECT FROM orders")
+            migration = background.submit(pool.run, "exec 2>&1\n" + next(steps), user="app")
+            await_condition(lambda: "table lock" in pool.attempt("bctl sessions").stdout)
+            assert pool.ask("SELECT count(*) FROM orders", "db1") == 0
+        assert "NOTICE" in migration.result()
 
     @follows("Another tool manages failover")
     def test_entering_a_password(self, pool, steps):
@@ -396,7 +440,7 @@ class TestAfterInit:
         pool.run("pgbalancer -f DIR/pgbalancer.conf stop -m fast")
         pool.ask("DROP OWNED BY second; DROP ROLE second, second_admin", "db1")
 
-    @follows("Set up ssh for recovery", "The first failover")
+    @follows("Set up ssh for recovery", "Production checklist", "What would be lost now", "The first failover", "After a failover")
     def test_failover_and_recovery_over_ssh(self, servers, pool, steps):
         assert pool.attempt("runuser -u pgbalancer -- ssh -o BatchMode=yes postgres@db1.example.com true").returncode == 255
         key = pool.run(next(steps)).strip()
@@ -405,19 +449,108 @@ class TestAfterInit:
             server.run(authorize)
         pool.run(next(steps))
         pool.run(next(steps))
+        assert pool.run("bctl config get auto_recovery").split()[0] == "on"
 
+        pool.run(next(steps))
+        assert "successor\t1" in pool.run(next(steps))
         pool.run(next(steps))
         with pool.connect() as session:
             servers[0].run(next(steps))
             written_at = "INSERT INTO written VALUES (2) RETURNING host(inet_server_addr())"
             assert session.execute(written_at).fetchone() == (ADDRESSES["db2"],)
             assert re.search("db2.example.com.*primary", pool.run(next(steps)))
+            assert "failover" in pool.run(next(steps))
             pool.run(next(steps))
             assert pool.ask("SELECT pg_is_in_recovery()", "db1")
+            forecast = next(steps)
+            await_condition(lambda: "successor\t0" in pool.run(forecast))
             pool.run(next(steps))
             assert session.execute(written_at).fetchone() == (ADDRESSES["db1"],)
         pool.await_nodes(db1="primary", db2="standby")
         await_condition(lambda: pool.ask("SELECT count(*) FROM written WHERE n = 2", "db2") == 2)
+
+
+@follows("With your own servers")
+def test_the_readme_leads_to_a_first_query(pool, steps):
+    init, rest = next(steps).split("\n", 1)
+    pool.run(init)
+    assert "(1 row)" in pool.run(rest, user="app")
+    pool.await_nodes(db1="primary", db2="standby")
+
+
+@follows("Setting up three machines")
+def test_three_pgbalancers_with_the_watchdog(site, servers, pool, steps):
+    password = api_password(pool.run(next(steps)))
+    pool.configure(next(steps).replace("KEY", "5f" * 32))
+    pool.run(next(steps))
+    archive, start, members = pool.attempt("base64 setup.tar").stdout, next(steps), next(steps)
+    with installed(site, servers[0], "pool2") as second, installed(site, servers[0], "pool3") as third:
+        for number, machine in enumerate((pool, second, third)):
+            machine.run("base64 -d > setup.tar", archive)
+            machine.run(start.replace("node_id = 0", f"node_id = {number}"))
+        await_condition(lambda: sorted(re.findall("LEADER|STANDBY", pool.run(members))) == ["LEADER", "STANDBY", "STANDBY"], 30)
+        write = "psql -h 192.0.2.100 -p 9999 -U app -c 'INSERT INTO written VALUES (1)' postgres"
+        await_condition(lambda: servers[1].run(write, user="app"), 30)
+        third.run("pgbalancer init")  # as in the recipes
+        assert third.settings()["failover_require_lag_below"] == "16MB"
+        assert third.accepts_api_login("admin", password) and not third.accepts_api_login("admin", "wrong")
+        for machine in pool, second, third:
+            machine.run("pgbalancer stop -m fast")
+
+
+def start_patroni(machine: Machine, name: str) -> None:
+    """The members db1 and db2 keep Patroni's state themselves, with Raft. Only db1 may create the cluster."""
+    settings = {
+        "scope": "shop",
+        "name": name,
+        "restapi": {"listen": "0.0.0.0:8008", "connect_address": f"{name}.example.com:8008"},
+        "raft": {"self_addr": f"{ADDRESSES[name]}:2222", "partner_addrs": [f"{ADDRESSES['db2' if name == 'db1' else 'db1']}:2222"]},
+        "postgresql": {
+            "listen": "0.0.0.0:5432",
+            "connect_address": f"{name}.example.com:5432",
+            "data_dir": "/var/lib/postgresql/data",
+            "bin_dir": str(Path(postgres_program("postgres")).parent),
+            "authentication": {
+                "superuser": {"username": "postgres", "password": PASSWORDS["postgres"]},
+                "replication": {"username": "replicator", "password": PASSWORDS["replicator"]},
+            },
+            "pg_hba": ["host all,replication all 127.0.0.1/32 trust", *BLOCKS["The first query"][0].splitlines()],
+            "parameters": {"password_encryption": "scram-sha-256", "shared_buffers": "16MB"},
+            "basebackup": [{"checkpoint": "fast"}],
+        },
+    }
+    if name == "db1":
+        settings["bootstrap"] = {"dcs": {"loop_wait": 1}, "initdb": ["no-sync"]}
+    machine.write("/etc/patroni.yml", json.dumps(settings))
+    machine.run("""
+        install -d -o postgres /var/lib/postgresql /run/postgresql /var/log/postgresql
+        cd /var/lib/postgresql
+        setsid -f runuser -u postgres -- env -u PGPASSWORD patroni /etc/patroni.yml < /dev/null &> /var/log/postgresql/patroni.log
+    """)  # fmt: skip
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("patroni"), reason="patroni is not installed")
+class TestWithPatroni:
+    @pytest.fixture
+    def pool(self, site, session_directory):
+        """In a network of its own, because the servers of the other tests have the same addresses."""
+        with contextlib.closing(Site(session_directory)) as own, own.machine("db1") as db1, own.machine("db2") as db2:
+            start_patroni(db1, "db1")
+            start_patroni(db2, "db2")
+            await_condition(lambda: db2.attempt("curl -f http://db2:8008/replica").returncode == 0, 90, "Patroni has made a replica")
+            db1.ask(f"CREATE ROLE app LOGIN PASSWORD '{PASSWORDS['app']}'", "db1")
+            with installed(own, db1) as machine:
+                yield machine
+
+    @follows("Following Patroni")
+    def test_pgbalancer_follows_a_switchover(self, pool, steps):
+        assert "backend_discovery = 'patroni:http://db1.example.com:8008,http://db2.example.com:8008'" in pool.run(next(steps))
+        assert "(1 row)" in pool.run(next(steps), user="app")
+        with pool.connect() as session:
+            pool.run("curl -f -d @- http://db1:8008/switchover", json.dumps({"leader": "db1", "candidate": "db2"}))
+            pool.await_nodes(db1="standby", db2="primary")
+            session.execute("CREATE TEMP TABLE t ()")
 
 
 @follows("PostgreSQL runs on the same machine")

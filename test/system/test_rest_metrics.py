@@ -66,6 +66,16 @@ def test_every_metric_is_there(balancer):
     assert there == {"pgbalancer_" + name for name in re.findall(r"\w+(?:\{[^}]*\})?", PROMISED)}
 
 
+def test_the_manual_lists_every_metric():
+    """The names come from the source, because some metrics appear only with TLS or the watchdog."""
+    source = "".join(path.read_text() for path in (ROOT / "src/restapi/native").glob("*metrics*.cpp"))
+    families = re.findall(r'\b(?:single|family|per_node|per_peer)\(\s*"(\w+)",\s*(?:MetricType::)?(counter)?', source)
+    served = {name + ("_total" if counter else "") for name, counter in families}
+    assert served >= {re.sub("_(bucket|sum|count)$", "", name) for name in re.findall(r"(\w+)(?:\{[^}]*\})?", PROMISED)}
+    section = (ROOT / "doc/MONITORING.md").read_text().split("## Metrics")[1].split("\n## ")[0]
+    assert {name for cell in re.findall(r"^\|(.*?)\|", section, re.M) for name in re.findall(r"`(\w+)`", cell)} == served
+
+
 def test_openmetrics(balancer):
     for accept in "application/openmetrics-text;q=0", "application/openmetrics-text;q=0.3,text/plain;q=0.5", "*/*":
         answer = RestClient(balancer.rest_port).get("/metrics", headers={"Accept": accept})

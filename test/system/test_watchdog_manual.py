@@ -1,4 +1,7 @@
-"""doc/WATCHDOG.md, followed word by word on machines that have nothing but a PostgreSQL."""
+"""doc/WATCHDOG.md, followed word by word on machines that have nothing but a PostgreSQL.
+
+test_manual_commands.py follows the setup with `init`. Here, SERVERS stands for what `init` writes.
+"""
 
 import re
 import shutil
@@ -22,6 +25,17 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.skipif(obstacle is not None, 
 
 MANUAL = (Path(__file__).resolve().parents[2] / "doc/WATCHDOG.md").read_text()
 CONFIGURATION = "".join(line.strip() + "\n" for line in re.search(r"```ini\n(.*?)```", MANUAL, re.S)[1].splitlines())
+SERVERS = """
+listen_addresses = '*'
+backend_hostname0 = '192.0.2.10'
+backend_hostname1 = '192.0.2.11'
+backend_hostname2 = '192.0.2.12'
+health_check_user = 'health'
+health_check_password = 'PASSWORD'
+cluster_admin_user = 'postgres'
+cluster_admin_password = 'PASSWORD'
+pool_passwd = 'pool_passwd'
+"""
 # Directories that a package makes.
 PLACES = "pid_file_name = pid\nwork_dir = .\nunix_socket_directories = .\n"
 KEY, OTHER_KEY = "5f" * 32, "6e" * 32
@@ -37,6 +51,9 @@ class Machine:
         program = f"pgbalancer -f {self.directory}/pgbalancer.conf"
         self._names = {f"192.0.2.{station + 10}": address_of(station) for station in range(4)} | {
             "192.0.2.100": VIRTUAL_ADDRESS,
+            "pool.example.com": address_of(0),
+            "pool2.example.com": address_of(1),
+            "pool3.example.com": address_of(2),
             "/etc/pgbalancer": str(self.directory),
             "systemctl start pgbalancer": program,
             "systemctl restart pgbalancer": f"{program} stop -m fast; {program}",
@@ -49,8 +66,8 @@ class Machine:
         (self.directory / name).chmod(0o600)
 
     def configure(self, more: str = "", key: str = KEY) -> None:
-        text = CONFIGURATION.replace("'KEY'", f"'{key}'").replace("PASSWORD", USERS["health"])
-        self.write("pgbalancer.conf", text + PLACES + more)
+        text = (SERVERS + CONFIGURATION).replace("'KEY'", f"'{key}'").replace("PASSWORD", USERS["health"])
+        self.write("pgbalancer.conf", text + f"pgbalancer_node_id = {self.number}\n" + PLACES + more)
 
     def do(self, command: str) -> str:
         """What the manual says, and nothing else."""
@@ -69,7 +86,6 @@ class Machine:
     def install(self, more: str = "", key: str = KEY) -> None:
         self.configure(more, key)
         self.write("pool_passwd", f"app:TEXT{USERS['app']}\n")
-        self.run(f"echo {self.number} > /etc/pgbalancer/pgbalancer_node_id")
         assert "no errors" in self.do("pgbalancer -f /etc/pgbalancer/pgbalancer.conf check")
         self.do("systemctl start pgbalancer")
 
@@ -89,7 +105,7 @@ def lab(session_directory):
 @pytest.fixture
 def machines(lab):
     machines = [Machine(lab, number) for number in range(4)]
-    assert "echo 0 > /etc/pgbalancer/pgbalancer_node_id" in MANUAL
+    assert "echo 'pgbalancer_node_id = 0' >> /etc/pgbalancer/pgbalancer.conf" in MANUAL
     for machine in machines[:3]:
         machine.install()
     await_members(machines[:3], LEADER=1, STANDBY=2)
