@@ -1,6 +1,7 @@
 #include "bctl/session.h"
 
 #include "common/clock.h"
+#include "common/password_prompt.h"
 #include "common/text_table.h"
 #include "config.h"
 
@@ -151,6 +152,12 @@ ExitCode run_command(const CommandLine &line) {
     return line.command->run(session, line);
 }
 
+bool asks_first(const CommandLine &line) {
+    return !line.yes && isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0;
+}
+
+bool accepts_loss(std::string_view loss) { return confirm(fmt::format("warning: {}\n", loss)); }
+
 PollTimer::PollTimer(std::chrono::seconds limit) : end_(monotonic_now() + limit) {}
 
 bool PollTimer::sleep() {
@@ -163,27 +170,35 @@ bool PollTimer::sleep() {
     return true;
 }
 
-ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
+CommandResult<Json> await_operation(Session &session, const CommandLine &line, const Json &started) {
     const auto wait = line.wait.value_or(kDefaultWait);
-    if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
-        return session.show_outcome(started);
-    }
-    const auto id = started->member("operation_id").integer();
+    const auto id = started.member("operation_id").integer();
     if (!id) {
-        return session.fail(unexpected_response("no operation_id"));
+        return unexpected_response("no operation_id");
     }
     const auto show = [](Progress &progress, const Json &operation) {
         progress.show(operation.member("percent").integer().value_or(-1),
                       terminal_safe(operation.member("phase").string().value_or("")));
     };
-    const auto operation = poll_while("running", session.api(), fmt::format("operations/{}", *id), wait,
-                                      fmt::format("operation {}", *id), show);
+    auto operation = poll_while("running", session.api(), fmt::format("operations/{}", *id), wait,
+                                fmt::format("operation {}", *id), show);
     const auto status = operation ? operation->member("status").string() : std::nullopt;
     if (!operation || status == "succeeded") {
-        return session.show_outcome(operation);
+        return operation;
     }
     const std::string_view message = operation->member("message").string().value_or("the operation failed");
-    return session.fail(status ? Failure{ExitCode::failed, terminal_safe(message)} : unexpected_response("no status"));
+    return status ? Failure{ExitCode::failed, terminal_safe(message)} : unexpected_response("no status");
+}
+
+ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
+    const auto wait = line.wait.value_or(kDefaultWait);
+    if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
+        if (const auto warning = started ? started->member("warning").string() : std::nullopt) {
+            fprintf(stderr, "warning: %s\n", terminal_safe(*warning).c_str());
+        }
+        return session.show_outcome(started);
+    }
+    return session.show_outcome(await_operation(session, line, *started));
 }
 
 ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
@@ -202,7 +217,9 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const CommandRe
     }
     const auto status = response->member("status").string();
     if (status == "detached") {
-        return session.print(fmt::format("node {} is detached\n", node));
+        const std::string message = terminal_safe(started->member("message").string().value_or(""));
+        const size_t warning = std::min(message.find("; warning: "), message.size());
+        return session.print(fmt::format("node {} is detached{}\n", node, message.substr(warning)));
     }
     const std::string state = terminal_safe(status.value_or("in an unknown state"));
     return session.fail({ExitCode::conflict, fmt::format("node {} is {}: the drain was interrupted", node, state)});

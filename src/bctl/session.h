@@ -42,6 +42,11 @@ class Session {
 // Prints the help or the version, or loads the settings and runs the command.
 ExitCode run_command(const CommandLine &line);
 
+// Returns true if a person at a terminal must agree before the command gives up commits.
+bool asks_first(const CommandLine &line);
+// Shows what would be lost, and returns true if that person agrees.
+bool accepts_loss(std::string_view loss);
+
 // Paces polling. The interval starts short, because a switchover takes a fraction of a second, and then grows.
 class PollTimer {
   public:
@@ -55,6 +60,9 @@ class PollTimer {
     std::chrono::milliseconds interval_{50};
 };
 
+// Waits for the operation in the response `started`, at most for --wait, and returns it if it has succeeded.
+CommandResult<Json> await_operation(Session &session, const CommandLine &line, const Json &started);
+
 // Waits for the operation in the response `started`, at most for --wait, and prints its outcome. With --wait=0, or if
 // the operation was only scheduled, prints the message of `started` at once.
 ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started);
@@ -63,7 +71,8 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Comma
 ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
                       const std::string &node);
 
-ExitCode show_why(Session &session, const CommandLine &line); // in why_command.cpp
+ExitCode show_why(Session &session, const CommandLine &line);    // in why_command.cpp
+ExitCode restart_all(Session &session, const CommandLine &line); // in rolling_restart.cpp
 
 // In top_command.cpp.
 ExitCode show_top(Session &session, const CommandLine &line);

@@ -2,6 +2,7 @@
 #include "cli/check_command.h"
 
 #include "cli/commands.h"
+#include "cli/setup/failover_settings.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/network.h"
@@ -199,14 +200,16 @@ unsigned configured_operations(const Config &config) {
            (config.restart_command.empty() ? 0U : kHindersRestart);
 }
 
-std::string operation_names(unsigned hinders) {
-    constexpr std::pair<unsigned, const char *> kNames[] = {{kHindersCommits, "commits"},
-                                                            {kHindersAnyFailoverStep, "failover"},
-                                                            {kHindersAnySwitchover, "switchover"},
-                                                            {kHindersRecovery, "recovery"},
-                                                            {kHindersRestart, "restart"}};
+std::string operation_names(const Config &config, unsigned hinders) {
+    const unsigned after_failover = kHindersWritesAfterFailover & ~failover_bars(config);
+    const std::pair<unsigned, const char *> names[] = {{kHindersCommits, "commits"},
+                                                       {after_failover, "commits after a failover"},
+                                                       {kHindersAnyFailoverStep & ~after_failover, "failover"},
+                                                       {kHindersAnySwitchover, "switchover"},
+                                                       {kHindersRecovery, "recovery"},
+                                                       {kHindersRestart, "restart"}};
     std::string text;
-    for (const auto &[bits, name] : kNames) {
+    for (const auto &[bits, name] : names) {
         text += (hinders & bits) == 0 ? "" : (text.empty() ? "" : ", ") + std::string(name);
     }
     return text;
@@ -498,9 +501,22 @@ class ClusterCheck {
         return answers;
     }
 
+    // Returns true if an automatic failover would find a standby that these problems do not rule out.
+    bool has_successor(std::span<const Problem> problems) {
+        for (int node = 0; node < size(); node++) {
+            if (is_standby(node) && backend(node).allow_to_failover && !backend(node).tags.nofailover() &&
+                obstacle_of(problems, node, failover_bars(config_)).empty()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     // Turns problems into findings. A problem that several nodes share is reported once.
     void report(std::vector<Problem> problems) {
+        const bool can_fail_over = has_successor(problems);
         for (Problem &problem : problems) {
+            problem.hinders |= !can_fail_over && problem.prevents(failover_bars(config_)) ? kHindersEveryFailover : 0U;
             const auto tried = tried_for_.find({problem.node, std::string(problem.condition)});
             if (tried != tried_for_.end()) { // the primary may also need a recovery later
                 problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
@@ -519,10 +535,10 @@ class ClusterCheck {
                 return same;
             });
             const unsigned prevented = first.warning ? 0 : first.hinders & configured_operations(config_);
-            const std::string kind = prevented != 0 ? "prevents " + operation_names(prevented) : "warning";
+            const std::string kind = prevented != 0 ? "prevents " + operation_names(config_, prevented) : "warning";
             findings_.push_back({.text = fmt::format("{}: {}: {}{}{}", kind, nodes, visible(first.message),
                                                      first.hint.empty() ? "" : "\n    ", visible(first.hint)),
-                                 .prevents = prevented != 0});
+                                 .prevents = prevented});
         }
     }
 
@@ -535,14 +551,14 @@ class ClusterCheck {
     std::vector<ClusterFinding> findings_;
 };
 
-// Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
+// Runs the check in the child. Writes each finding as the number `prevents`, a space, its text and a zero byte.
 [[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
     if (chdir("/") != 0 || (geteuid() != owner.user && !switch_user(owner.user, owner.group, false))) {
         _exit(1);
     }
     drop_file_capabilities();
     for (const ClusterFinding &finding : ClusterCheck(config).run()) {
-        dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
+        dprintf(output, "%u %s%c", finding.prevents, finding.text.c_str(), '\0');
     }
     _exit(0);
 }
@@ -619,18 +635,20 @@ std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Co
     int status = 0;
     if (child < 0 || waitpid(child, &status, 0) != child || status != 0) {
         return {
-            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name)}};
+            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name),
+             .prevents = kHindersRecovery}};
     }
     std::vector<ClusterFinding> findings;
     for (std::string_view rest = text; !rest.empty();) {
-        const std::string_view finding = take_until(rest, '\0');
-        findings.push_back({.text = std::string(finding.substr(1)), .prevents = finding.starts_with('!')});
+        const auto prevents = number_or_zero<unsigned>(take_until(rest, ' '));
+        findings.push_back({.text = std::string(take_until(rest, '\0')), .prevents = prevents});
     }
     return findings;
 }
 
 int run_check(const CommandLine &line) {
-    const auto config = load_configuration(line).config;
+    const ConfigLoad load = load_configuration(line);
+    const auto &config = load.config;
     if (!config || !succeeded(become_service_account(*config, AccountPurpose::check)) ||
         !check_configured_files(*config) || !succeeded(load_resolv_conf(config->resolv_conf)) ||
         !succeeded(check_virtual_address(*config))) {
@@ -651,8 +669,11 @@ int run_check(const CommandLine &line) {
         fflush(stdout);
         for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
             fprintf(stderr, "%s\n", finding.text.c_str());
-            works = works && !finding.prevents;
+            works = works && finding.prevents == 0;
             has_problems = has_problems || finding.refuses_clients;
+        }
+        for (const std::string &advice : failover_advice(*config, load.sources)) {
+            fprintf(stderr, "%s\n", advice.c_str());
         }
         if (!works) {
             return kExitDoNotRestart;

@@ -52,6 +52,7 @@ Status store_ctl_options(const bctl::CommandLine &line, CtlRequest &request) {
     body.seconds = static_cast<uint32_t>(limit.value_or(0s).count());
     body.wait_until_detached = line.drain.has_value();
     body.force = line.force;
+    body.terminate = line.terminate;
     body.node = line.node ? static_cast<int32_t>(*line.node) : -1;
     body.conditions.pending = line.if_pending ? 1 : 0;
     if (line.at) {
@@ -213,6 +214,12 @@ int send_ctl_request(const Config &config, const CtlRequest &request) {
     if (!answer) {
         return report_error(message ? Error{"could not understand pgbalancer's answer"} : message.error());
     }
+    if (answer->code == AnswerCode::loses_commits) {
+        CtlRequest agreed = request;
+        agreed.body.asks_first = false;
+        return bctl::accepts_loss(answer->message) ? send_ctl_request(config, agreed)
+                                                   : report_error(Error{"nothing was changed"});
+    }
     const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
     if (message->fd) {
         const auto text = read_sealed_text(message->fd);
@@ -239,13 +246,14 @@ int run_ctl(const CommandLine &line) {
     local.config_file = parsed->config_file.value_or(line.config_file);
     parsed->config_file = local.config_file;
     const std::optional<RequestKind> kind = parsed->is_one_word ? parsed->command->request : std::nullopt;
-    if (!kind || parsed->format != bctl::Format::automatic) {
+    if (!kind || parsed->all || parsed->format != bctl::Format::automatic) {
         return static_cast<int>(bctl::run_command(*parsed));
     }
-    const auto request = make_ctl_request(*kind, *parsed);
+    auto request = make_ctl_request(*kind, *parsed);
     if (!request) {
         return report_usage_error(request.error(), "ctl help");
     }
+    request->body.asks_first = bctl::asks_first(*parsed);
     const auto config = load_configuration(local).config;
     return config ? send_ctl_request(*config, *request) : kExitDoNotRestart;
 }

@@ -8,6 +8,7 @@
 #include "failover/operation.h"
 #include "failover/successor.h"
 #include "main/nodes/cluster_report.h"
+#include "main/nodes/lost_commits.h"
 #include "main/operation_policy.h"
 #include "main/process/child_process.h"
 #include "main/process/daemon.h"
@@ -199,15 +200,17 @@ NextCheck ClusterOperations::check_rejoin() {
     for (size_t i = 0; i < nodes.size(); i++) {
         NodeObservation seen;
         const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
-                          parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
+                          nodes[i].fault != NodeFault::other_cluster && parts_.config.backends[i].allow_to_failover &&
+                          static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             standbys[i] = {.standby = seen.outcome == CheckOutcome::answered && seen.in_recovery &&
                                       !has_no_source(last_answers(shared_, static_cast<int>(i))),
                            // WAL from an old timeline does not count: it comes from a replaced primary.
-                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
+                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
+                           .timeline = seen.timeline};
         }
     }
-    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, monotonic_now());
+    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, timeline, monotonic_now());
     if (decision.node >= 0) {
         begin_automatic(OperationKind::recovery, decision.node, primary);
     }
@@ -249,7 +252,9 @@ NextCheck ClusterOperations::check_auto_recovery() {
     }
     log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
            parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
-    const StartResult begun = begin_recovery(decision.node, false, parts_.nodes.given_up_us(decision.node));
+    const StartResult begun = begin_recovery(
+        decision.node, {},
+        parts_.config.auto_recovery_lossless ? kNothingGivenUp : parts_.nodes.given_up_us(decision.node));
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // check() runs again when the recovery ends
     }
@@ -291,12 +296,22 @@ NextCheck ClusterOperations::failover_due() {
                                            .former = former_primary_,
                                            .switchover_interrupted = switchover_interrupted});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
-    if (!std::exchange(no_candidate_, alone) && alone && decides()) {
+    if (!std::exchange(no_candidate_, alone) && alone && decides() && !shared_.in_maintenance()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
-    return watch_.check(
-        view, monotonic_now(),
-        {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
+    const auto confirm_time = former_primary_ < 0
+                                  ? parts_.config.failover_confirm_time
+                                  : confirm_time_of(parts_.config, parts_.nodes.last_check(former_primary_));
+    const bool waits = view.condition == PrimaryCondition::down && view.standby && !running() &&
+                       !shared_.in_maintenance() && confirm_time > parts_.config.failover_confirm_time;
+    if (waits && !awaits_return_) {
+        log_at(LogLevel::notice,
+               "the primary was shut down cleanly, and has {} s to return before a failover (shutdown_grace)",
+               std::chrono::ceil<std::chrono::seconds>(confirm_time).count());
+    }
+    awaits_return_ = waits || (awaits_return_ && view.condition != PrimaryCondition::present);
+    return watch_.check(view, monotonic_now(),
+                        {.confirm_time = confirm_time, .startup_grace = parts_.config.startup_grace});
 }
 
 std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {
@@ -323,7 +338,8 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
     return {};
 }
 
-Operations::StartResult ClusterOperations::promote(int node, bool force, bool terminate) {
+Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
+    const bool force = consent.force;
     const int primary = shared_.primary_node();
     if (std::string missing = missing_settings(OperationKind::failover, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -349,15 +365,19 @@ Operations::StartResult ClusterOperations::promote(int node, bool force, bool te
         if (!force && !parts_.nodes.first_check_over()) {
             return refuse("pgbalancer has just started, and is still looking for the primary: try again in a moment");
         }
-        return begin(OperationKind::failover, node, former_primary_, {.force = force});
+        return begin(OperationKind::failover, node, former_primary_,
+                     {.force = force,
+                      .loss = loss_by_promotion(shared_, parts_.nodes, parts_.config, node, force),
+                      .asks_first = consent.asks_first});
     }
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
-    return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = terminate});
+    return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = consent.terminate});
 }
 
-Operations::StartResult ClusterOperations::begin_recovery(int node, bool force, int64_t given_up_us) {
+Operations::StartResult ClusterOperations::begin_recovery(int node, Consent consent, int64_t given_up_us) {
+    const bool force = consent.force;
     const int primary = shared_.primary_node();
     if (std::string missing = missing_settings(OperationKind::recovery, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -371,7 +391,11 @@ Operations::StartResult ClusterOperations::begin_recovery(int node, bool force, 
     if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
         return refuse("the node is in use and is receiving WAL: detach it first, or use --force");
     }
-    return begin(OperationKind::recovery, node, primary, {.force = true, .given_up_us = given_up_us});
+    return begin(OperationKind::recovery, node, primary,
+                 {.force = true,
+                  .given_up_us = given_up_us,
+                  .loss = loss_by_recovery(shared_, parts_.nodes, node),
+                  .asks_first = consent.asks_first});
 }
 
 Operations::StartResult ClusterOperations::restart(const Restart &asked) {
@@ -386,7 +410,9 @@ Operations::StartResult ClusterOperations::restart(const Restart &asked) {
     }
     const auto timeout = asked.timeout > 0s ? asked.timeout : parts_.config.startup_grace;
     return begin(OperationKind::restart, asked.node, primary,
-                 {.force = asked.force, .restart = {.conditions = asked.conditions, .timeout = timeout}});
+                 {.force = asked.force,
+                  .terminate = asked.terminate,
+                  .restart = {.conditions = asked.conditions, .timeout = timeout}});
 }
 
 Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,
@@ -404,6 +430,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
         target.many_servers || target.fault == NodeFault::same_server) {
         return refuse(fmt::format("the host name of node {} leads to {}", target.id,
                                   target.many_servers ? "several servers" : "the primary"));
+    }
+    if (options.asks_first && !options.loss.empty()) {
+        return {.code = AnswerCode::loses_commits, .message = options.loss};
     }
     if (runs_recovery() && is_promotion(kind) && options.force && node != operation_.node) {
         stop_running(fmt::format("for a forced {}", name_of(kind)), false);
@@ -430,6 +459,7 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
         operation_ = before;
         return {.code = AnswerCode::unavailable, .message = started.error().message};
     }
+    loss_ = options.loss;
     record_ = record_of_next(record_, operation_);
     record_.peer = watchdog_ != nullptr ? watchdog_->self() : -1;
     record_.asked = options.force;
@@ -444,7 +474,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (kind == OperationKind::failover) {
         take_step(OperationStep::hold);
     }
-    return {.code = AnswerCode::begun, .id = operation_.id, .message = fmt::format("{} has started", name_of(kind))};
+    return {.code = AnswerCode::begun,
+            .id = operation_.id,
+            .message = fmt::format("{} has started{}", name_of(kind), loss_.empty() ? "" : "; " + loss_)};
 }
 
 Status ClusterOperations::start(const Options &options) {
@@ -563,8 +595,14 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
 void ClusterOperations::finish(OperationState state, std::string_view outcome) {
     const auto canceled = std::exchange(canceled_, std::nullopt);
     const bool was_stopped = canceled && state == OperationState::failed;
-    const std::string message =
-        was_stopped ? fmt::format("canceled {}: {}", canceled->cause, outcome) : std::string(outcome);
+    std::string message = was_stopped ? fmt::format("canceled {}: {}", canceled->cause, outcome) : std::string(outcome);
+    // A recovery's own outcome says which commits it has found.
+    if (const std::string loss = std::exchange(loss_, {});
+        !loss.empty() && state == OperationState::succeeded && is_promotion(operation_.kind)) {
+        message += "; " + loss;
+        record_loss(shared_, operation_.node,
+                    fmt::format("node {} is the primary; {}", parts_.nodes.id(operation_.node), loss));
+    }
     promotion_ = -1;
     take_step(state == OperationState::succeeded ? OperationStep::succeeded : OperationStep::failed);
     record_hold_time(); // with other pgbalancers, the release may not be agreed yet

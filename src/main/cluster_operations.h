@@ -49,13 +49,19 @@ class Operations {
         std::string message; // shown to the operator
     };
 
+    // What an operator accepts; see RequestBody.
+    struct Consent {
+        bool force = false;
+        bool terminate = false;
+        bool asks_first = false;
+    };
+
     // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
     // node table, -1 = the most advanced standby. `force`: writes may be lost, and a running recovery is
-    // canceled. The result is `incomplete` until that recovery has ended; call again then. For `terminate`, see
-    // OperationContext.
-    virtual StartResult promote(int node, bool force, bool terminate) = 0;
+    // canceled. The result is `incomplete` until that recovery has ended; call again then.
+    virtual StartResult promote(int node, Consent consent) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
-    virtual StartResult recover(int node, bool force) = 0;
+    virtual StartResult recover(int node, Consent consent) = 0;
     // Restarts a server if the conditions hold. The server must accept connections again within `timeout` (0 =
     // startup_grace). `force` restarts it even if its transactions do not end.
     struct Restart {
@@ -63,6 +69,7 @@ class Operations {
         bool force;
         RestartConditions conditions;
         std::chrono::seconds timeout;
+        bool terminate = false; // see OperationContext
     };
     virtual StartResult restart(const Restart &asked) = 0;
     // Cancels the operation with this number (0 = the running one), or gives up the promotion that it has left
@@ -105,8 +112,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
     explicit ClusterOperations(Parts parts);
 
-    StartResult promote(int node, bool force, bool terminate) override;
-    StartResult recover(int node, bool force) override { return begin_recovery(node, force, 0); }
+    StartResult promote(int node, Consent consent) override;
+    StartResult recover(int node, Consent consent) override { return begin_recovery(node, consent, 0); }
     StartResult restart(const Restart &asked) override;
     StartResult cancel(uint64_t id, bool force) override;
     StartResult cancel_outcome(uint64_t id) const override;
@@ -175,8 +182,10 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         RestartOptions restart = {};
         bool resumes = false; // for this field and the next, see OperationContext
         int64_t given_up_us = 0;
+        std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
+        bool asks_first = false;
     };
-    StartResult begin_recovery(int node, bool force, int64_t given_up_us);
+    StartResult begin_recovery(int node, Consent consent, int64_t given_up_us);
     StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);
     Status start(const Options &options);
     Result<pid_t> fork_operation(const Operation &operation, const Options &options);
@@ -210,6 +219,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Parts parts_;
     SharedState &shared_;
     Operation operation_; // the running operation, or the last one
+    std::string loss_;    // its Options::loss
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
@@ -241,6 +251,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool recovery_withheld_ = false;           // auto_recovery would start, but maintenance mode is on
     int former_primary_ = -1;                  // the current primary, or the last one if there is none now
     bool no_candidate_ = false;                // the primary is lost, and no standby can be promoted
+    bool awaits_return_ = false;               // the log has said that the lost primary gets shutdown_grace
     bool in_maintenance_ = false;              // maintenance mode at the last check()
     bool began_without_primary_ = false;       // there was no primary when the last operation began
     bool failover_withheld_ = false;           // a failover is due, but maintenance mode, a restart or votes prevent it

@@ -28,6 +28,10 @@ bool conflicts(const Schedule &one, const Schedule &other) {
 // ---- Operators' requests ----
 
 Scheduler::Answer Scheduler::add(const RequestBody &request) {
+    if (request.terminate) {
+        return {.code = AnswerCode::invalid,
+                .message = "a scheduled operation cannot terminate transactions: omit either --at or --terminate"};
+    }
     Schedule wanted;
     wanted.kind = request.kind == RequestKind::restart ? OperationKind::restart : OperationKind::switchover;
     wanted.force = request.force;
@@ -134,7 +138,7 @@ void Scheduler::begin(const Schedule &schedule) {
                                                                      .force = schedule.force,
                                                                      .conditions = schedule.conditions,
                                                                      .timeout = std::chrono::seconds(schedule.seconds)})
-                                              : operations_.promote(schedule.candidate, schedule.force, false);
+                                              : operations_.promote(schedule.candidate, {.force = schedule.force});
     if (begun.code == AnswerCode::incomplete) {
         return; // check() runs again when the canceled recovery has ended
     }

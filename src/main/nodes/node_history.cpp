@@ -82,6 +82,9 @@ void NodeTable::note_stored_wal() {
         if (!shared_.read_position(i, position)) {
             continue;
         }
+        if (const int64_t until_us = i == primary_ ? monotonic_now_us() : position.received_until_us; until_us != 0) {
+            node.complete_until_us = wall_now_us() - (monotonic_now_us() - until_us);
+        }
         const bool is_up = node.server.status == NodeStatus::up;
         // While the standby is up, only its own answers count: the forecast compares the value with those.
         const bool counts =
@@ -131,6 +134,28 @@ std::string NodeTable::explain_unproven(int index) const {
                        index == lineage_.last_primary ? "has come back without WAL that it had written"
                        : has_diverged                 ? "is not the primary that was lost, and lacks some of its WAL"
                                                       : "is not the primary that was lost");
+}
+
+// Returns the nodes that have commits which the server at `index` may lack, beginning with the last primary. If the
+// last primary itself now has another cluster, as after pg_upgrade, its commits count as copied.
+std::vector<int> NodeTable::nodes_with_more(std::span<const ClusterNode> all, int index) const {
+    const AcceptedHistory &accepted = lineage_.history;
+    const ServerHistory &server = all[index].history;
+    const int last = lineage_.last_primary;
+    const bool was_set_back = index == last && !is_foreign(accepted, server) &&
+                              (at(index).diverged || relate(accepted, server) == Relation::behind);
+    std::vector<int> nodes;
+    if (was_set_back || (last >= 0 && last != index)) {
+        nodes.push_back(last);
+    }
+    for (int i = 0; i < size(); i++) {
+        const bool has_more = shows_more(accepted, all[i].history, server) ||
+                              (was_set_back && at(i).stored_lsn >= std::min(server.lsn + 1, last_record_end(accepted)));
+        if (i != index && i != last && all[i].exists && has_more) {
+            nodes.push_back(i);
+        }
+    }
+    return nodes;
 }
 
 // ---- The record ----

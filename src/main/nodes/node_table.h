@@ -44,6 +44,7 @@ struct SavedNode {
     bool own_wal = false;              // see has_own_wal() in failover/history.h
     bool missed_wal = false;           // see NodeSnapshot
     bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
+    bool former_primary = false;       // see NodeSnapshot; never agreed either
     bool synchronous = false;          // see NodeShm
     uint64_t stored_lsn = 0;           // see NodePosition; not agreed, because the heartbeats carry it
     std::optional<double> weight = {}; // set by an operator
@@ -73,6 +74,8 @@ class NodeTable {
     // Convert a node number to its index in the table, and back. -1 means no node.
     int find_id(int id) const;
     int id(int index) const { return index < 0 ? -1 : at(index).published.id; }
+    // The health check on which the node's status rests. Shared memory may already have a later one.
+    const NodeObservation &last_check(int index) const { return at(index).seen; }
 
     // -- From the health process. observe() returns true if a status, role, fault or the primary changed.
     // Applies the new observation that health has published for this node.
@@ -100,6 +103,9 @@ class NodeTable {
     // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
     // the start, the saved state answers.
     bool cascades(int index) const;
+    bool is_former_primary(int index) const { return at(index).published.former_primary; }
+    // The wall-clock time up to which the node was seen to have all of the primary's commits; 0 = not since the start.
+    int64_t complete_until_us(int index) const { return at(index).complete_until_us; }
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -115,7 +121,11 @@ class NodeTable {
     void end_restart(int index, bool restarted);
 
     // -- From operators.
-    NodeAnswer attach(int index, bool force);
+    // Returns false if attach() might refuse the node only because no check has begun since the wall-clock time
+    // `asked_us`, or because the server is just starting.
+    bool can_judge(int index, int64_t asked_us) const;
+    // For `asks_first`, see RequestBody.
+    NodeAnswer attach(int index, bool force, bool asks_first = false);
     NodeAnswer enable(int index);
     // Stops new work on the node. The node is detached when it is idle, at the latest after `drain_timeout` (0 = no
     // limit), or at once with `force`.
@@ -185,7 +195,8 @@ class NodeTable {
         bool at_once = false;
         std::optional<double> weight; // set by an operator; overrides the configured weight
         double configured_weight = 0;
-        int64_t role_set_us = 0; // when an operation set the role; health checks that began earlier are ignored
+        int64_t complete_until_us = 0; // see complete_until_us()
+        int64_t role_set_us = 0;       // when an operation set the role; health checks that began earlier are ignored
         // The following times are monotonic. 0 means that the condition does not hold now.
         std::chrono::nanoseconds starting_since{0};
         std::chrono::nanoseconds up_since{0};
@@ -196,6 +207,7 @@ class NodeTable {
         std::chrono::nanoseconds unproven_since{0}; // see Judgement
         bool removed = false;
         bool checked = false;
+        bool was_primary = false;  // the node has been the primary, and has not answered as a standby since
         bool many_servers = false; // backend_flag MANY_SERVERS
         bool allow_to_failover = true;
         bool split_brain_logged = false;
@@ -239,6 +251,8 @@ class NodeTable {
     void set_view(int index, NodeView view);
     NodeFault fault_of(int index, std::span<const ClusterNode> members, int primary) const;
     std::string explain(int index, NodeFault fault) const;
+    std::string reason_of(int index, NodeStatus status) const;
+    bool update_former_primary(int index, NodeFault fault);
     bool update_status();
     // Returns the only node that may be the primary, or -1 if any qualified node may.
     int named_primary() const { return always_primary_ >= 0 ? always_primary_ : leader_; }
@@ -272,6 +286,7 @@ class NodeTable {
     void note_unproven(std::span<const ClusterNode> members);
     void note_unsaved(bool is_new_primary);
     std::string explain_unproven(int index) const;
+    std::vector<int> nodes_with_more(std::span<const ClusterNode> members, int index) const;
 
     void record(EventType type, int index, const std::string &text, int old_primary = -1);
 
@@ -285,6 +300,7 @@ class NodeTable {
     bool has_unsaved_position_ = false; // a Node::stored_lsn has changed since then
     Urgency urgency_ = Urgency::none;
     bool promotes_ = false; // pgbalancer promotes standbys; otherwise another manager answers for the positions
+    bool recovers_ = false; // no other manager makes a former primary a standby
     std::chrono::milliseconds startup_grace_{0};
     std::chrono::milliseconds max_probation_{0};
     bool auto_failback_ = true;

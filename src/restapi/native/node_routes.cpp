@@ -1,6 +1,7 @@
 // node_routes.cpp: shows and changes nodes, and lists the changes that are scheduled.
 #include "common/clock.h"
 #include "common/text.h"
+#include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
@@ -61,6 +62,9 @@ std::span<const NodeField> node_fields() {
         {"role", R"({"type": "string", "enum": ["primary", "standby", "unknown"]})",
          [](Server, Node node) { return Json(name_of(node.snapshot.role)); }},
         {"is_primary", R"({"type": "boolean"})", [](Server, Node node) { return Json(node.is_primary); }},
+        {"former_primary", R"({"type": "boolean",
+            "description": "Whether the node was replaced as the primary, and has not been a standby since"})",
+         [](Server, Node node) { return Json(node.snapshot.former_primary); }},
         {"takes_writes", R"({"type": "boolean",
             "description": "Whether the node is the primary and this pgbalancer may write to it"})",
          [](Server api, Node node) { return Json(node.is_primary && accepts_writes(api.shared())); }},
@@ -117,6 +121,33 @@ Reply get_nodes(ApiServer &api, ApiCall &) {
         Json::object({{"nodes", list}, {"total", nodes.size()}, {"maintenance", api.shared().in_maintenance()}}));
 }
 
+// Returns null for a server that is not meant to stream: the primary, or a standby that only reads an archive.
+Json streaming_json(const ApiServer &api, const NodeReport &node) {
+    return node.is_primary || (!node.seen.receiving && has_no_source(last_answers(api.shared(), node.index)))
+               ? Json()
+               : Json(node.seen.outcome == CheckOutcome::answered && node.seen.receiving);
+}
+
+Json pending_restart_json(const NodeReport &node) {
+    const bool is_known =
+        node.details.postmaster_start_us != 0 && (node.refused_functions() & ServerFunction::settings) == 0;
+    return is_known ? Json(node.details.pending_restart) : Json();
+}
+
+// Whether pgbalancer's configuration and the server's settings let the node change its role in a switchover.
+bool may_switch_over(const ApiServer &api, const NodeReport &node) {
+    const Config &config = api.config();
+    const auto index = static_cast<size_t>(node.index);
+    if (index >= config.backends.size() || !config.backend_discovery.empty() ||
+        (config.demote_command.empty() && !config.switchover_via_sql)) {
+        return false;
+    }
+    const BackendConfig &backend = config.backends[index];
+    const unsigned hindrance = node.is_primary ? kHindersSwitchoverFrom : kHindersSwitchoverTo;
+    return backend.allow_to_failover && !(node.is_primary ? backend.always_primary : backend.tags.nofailover()) &&
+           obstacle_of(find_problems(last_answers(api.shared(), config)), node.index, hindrance).empty();
+}
+
 Reply get_node(ApiServer &api, ApiCall &call) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto found = std::ranges::find(nodes, node_in_path(api, call), &NodeReport::index);
@@ -140,6 +171,9 @@ Reply get_node(ApiServer &api, ApiCall &call) {
                                          {"consecutive_failures", node.seen.consecutive_failures},
                                          {"uptime_seconds", node.is_up() ? (wall_now_us() - since) / 1000000 : 0},
                                          {"latency_ms", us_to_ms(node.seen.last_duration_us)}}))
+            .set("streaming", streaming_json(api, node))
+            .set("pending_restart", pending_restart_json(node))
+            .set("may_switch_over", may_switch_over(api, node))
             .set("lsn", node.position.lsn == 0 ? Json() : Json(lsn_text(node.position.lsn)))
             .set("timeline", node.seen.timeline == 0 ? Json() : Json(node.seen.timeline))
             .set("server_version", version == 0 ? Json() : Json(version_name(version))));
@@ -163,6 +197,12 @@ std::optional<std::chrono::seconds> wait_of(const HttpRequest &request) {
                                                                    : std::nullopt;
 }
 
+// With ?keep_commits, a request that would give up commits is refused. Unlike a field of the body, an earlier release
+// ignores the parameter.
+bool keeps_commits(const HttpRequest &request) {
+    return request.parameter("keep_commits").value_or("false") != "false";
+}
+
 // Builds the supervisor request for the node in the path; `read_fields` reads the body's fields. Or returns an error
 // response.
 template <class ReadFields>
@@ -174,6 +214,7 @@ Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &ca
     }
     BodyFields body(call.request);
     RequestBody request = request_for(kind, index);
+    request.asks_first = keeps_commits(call.request);
     read_fields(body, request);
     if (auto problem = body.problem()) {
         return std::move(*problem);
@@ -182,6 +223,9 @@ Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &ca
     if (request.at_us != 0) {
         call.detail += (request.force ? ", at " : "at ") + utc_time(request.at_us);
     }
+    if (request.terminate) {
+        call.detail += call.detail.empty() ? "terminate" : ", terminate";
+    }
     return request;
 }
 
@@ -189,6 +233,7 @@ void read_force_fields(BodyFields &body, RequestBody &request) { request.force =
 
 void read_promotion_fields(BodyFields &body, RequestBody &request) {
     read_force_fields(body, request);
+    request.terminate = body.flag("terminate");
     request.at_us = body.time("at").value_or(0);
 }
 
@@ -255,7 +300,11 @@ Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request,
             Operation operation;
             operation.id = answer.operation;
             (void)api.shared().read_operation(answer.operation, operation);
-            return json_response(describe(operation));
+            Json body = describe(operation);
+            if (const std::string_view said = answer.message; said.find("; ") != std::string_view::npos) {
+                body.set("warning", said.substr(said.find("; ") + 2)); // the commits that are given up
+            }
+            return json_response(body);
         });
 }
 
@@ -312,6 +361,7 @@ Reply post_node_restart(ApiServer &api, ApiCall &call) {
 Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     RequestBody request = request_for(RequestKind::promote);
+    request.asks_first = keeps_commits(call.request);
     read_promotion_fields(body, request);
     const auto id = body.integer("node_id", 0, INT32_MAX);
     if (auto problem = body.problem()) {
@@ -321,7 +371,7 @@ Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     if (id && index < 0) {
         return unknown_node(std::to_string(*id));
     }
-    call.detail = (request.force ? "force, " : "") +
+    call.detail = std::string(request.force ? "force, " : "") + (request.terminate ? "terminate, " : "") +
                   (id ? fmt::format("node {}", *id) : std::string("the most advanced standby"));
     request.node = index;
     return begin_operation(api, call, request, "Manual failover initiated");
@@ -380,11 +430,11 @@ RouteTable node_routes() {
         {get, "/api/v1/nodes/:id", Access::viewer, get_node, "Shows one node, with statistics", "NodeDetails", {}, "404"},
         {post, "/api/v1/nodes/:id/weight", Access::operate, post_node_weight, "Sets a node's share of the reads; 0 means no reads", "WeightChanged", "WeightChange", "404 503 504"},
         {post, "/api/v1/nodes/:id/detach", Access::operate, post_node_detach, "Stops sending queries to a node", "NodeChanged", "Detach", "404 409 503 504"},
-        {post, "/api/v1/nodes/:id/attach", Access::operate, post_node_attach, "Checks a node and resumes sending queries to it", "NodeChanged", "Force", "404 409 503 504"},
-        {post, "/api/v1/nodes/:id/promote", Access::operate, post_node_promote, "Makes a standby the primary", "Promotion", "PromoteNode", "404 409 503 504", "wait"},
-        {post, "/api/v1/nodes/:id/recovery", Access::operate, post_node_recovery, "Makes a node a standby of the current primary", "Recovery", "Force", "404 409 503 504", "wait"},
+        {post, "/api/v1/nodes/:id/attach", Access::operate, post_node_attach, "Checks a node and resumes sending queries to it", "NodeChanged", "Force", "404 409 503 504", "keep_commits"},
+        {post, "/api/v1/nodes/:id/promote", Access::operate, post_node_promote, "Makes a standby the primary", "Promotion", "PromoteNode", "404 409 503 504", "wait keep_commits"},
+        {post, "/api/v1/nodes/:id/recovery", Access::operate, post_node_recovery, "Makes a node a standby of the current primary", "Recovery", "Force", "404 409 503 504", "wait keep_commits"},
         {post, "/api/v1/nodes/:id/restart", Access::operate, post_node_restart, "Restarts a server", "Restart", "RestartNode", "404 409 503 504", "wait"},
-        {post, "/api/v1/failover/promote", Access::operate, post_failover_promote, "Makes the named standby, or else the most advanced standby, the primary", "Promotion", "Promote", "404 409 503 504", "wait"},
+        {post, "/api/v1/failover/promote", Access::operate, post_failover_promote, "Makes the named standby, or else the most advanced standby, the primary", "Promotion", "Promote", "404 409 503 504", "wait keep_commits"},
         {get, "/api/v1/schedules", Access::viewer, get_schedules, "Lists scheduled switchovers and restarts", "Schedules"},
         {delete_, "/api/v1/schedules/:id", Access::operate, delete_schedule, "Cancels a scheduled switchover or restart", "Done", {}, "404 503 504"},
     };
