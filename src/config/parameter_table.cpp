@@ -875,8 +875,8 @@ constexpr Parameter kTable[] = {
      "Leave it off if a service manager such as systemd runs the server."},
     {"switchover_drain_timeout", failover, seconds(&Config::switchover_drain_timeout, 0ms, 1h), kReload,
      "How long a switchover or server restart waits for open transactions to end.",
-     "If a transaction stays open longer, the switchover or restart is canceled. With --force, a restart is not canceled. New "
-     "transactions wait until the switchover or restart ends."},
+     "If a transaction stays open longer, the switchover or restart is canceled, unless you give --terminate. With --force, a restart is "
+     "not canceled. New transactions wait only after the older ones have ended."},
     {"recovery_command", failover, TextType{&Config::recovery_command, TextKind::command}, kGuardedReload,
      "Command that turns a server into a standby of the current primary and starts it.",
      "%d %h %p %D are the server's node number, host, port and data directory. %m %H %r %R give these four values for the primary. %A "
