@@ -17,6 +17,7 @@
 #include "common/text.h"
 #include "config/config.h"
 #include "config/config_loader.h"
+#include "failover/commands.h"
 #include "failover/conditions.h"
 #include "main/process/daemon.h"
 #include "pgclient/logins.h"
@@ -230,13 +231,14 @@ class InitCommand {
     std::string login_database_; // the database that the user's login names
     std::string first_client_;   // name of the user that this run of init has added to pool_passwd
     bool wants_channel_binding_ = false;
-    std::string new_roles_;  // describes the created roles, for the report
-    std::string discovery_;  // the new backend_discovery value, if the nodes are to be discovered
-    std::string text_;       // the text of the new configuration file
-    Config config_;          // the new configuration, including the nodes that were found
-    std::string done_;       // the report's lines about what was found and done
-    std::string to_do_;      // the report's lines about what the operator still has to decide or fix
-    unsigned prevented_ = 0; // the Hindrance bits of the operations that check_operations() has found impossible
+    std::string new_roles_;    // describes the created roles, for the report
+    std::string discovery_;    // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;         // the text of the new configuration file
+    Config config_;            // the new configuration, including the nodes that were found
+    std::string done_;         // the report's lines about what was found and done
+    std::string to_do_;        // the report's lines about what the operator still has to decide or fix
+    unsigned prevented_ = 0;   // the Hindrance bits of the operations that check_operations() has found impossible
+    bool has_checked_ = false; // prevented_ is known
     bool started_ = false;
 };
 
@@ -442,11 +444,13 @@ bool InitCommand::wants_commands() const {
     return wants_failover() && may_create_superuser() && !cluster_.members.front().data_directory.empty();
 }
 
-// Only a new installation gets auto_recovery, together with its recovery_command. After --print-sql that happens in the
-// second run, whose file has shutdown_grace from the first.
+// A new installation gets auto_recovery as soon as the installed command works, which may be in a later run. Its file
+// has auto_recovery_lossless from the first run.
 bool InitCommand::wants_auto_recovery() const {
-    const bool is_new = existing_.config.backends.empty() || existing_.sets("shutdown_grace");
-    return is_new && !existing_.sets("recovery_command") && (prevented_ & kHindersRecovery) == 0;
+    const Config &before = existing_.config;
+    return (before.backends.empty() || before.auto_recovery_lossless) &&
+           (!existing_.sets("recovery_command") || (has_checked_ && runs_server_command(before.recovery_command))) &&
+           (prevented_ & kHindersRecovery) == 0;
 }
 
 std::vector<ConfigSection> InitCommand::sections() const {
@@ -743,7 +747,7 @@ void InitCommand::check_logins() {
     }
 }
 
-// Takes auto_recovery out of the new file again if a recovery would not work.
+// Afterwards, the file has auto_recovery only if a recovery would work.
 Status InitCommand::check_operations() {
     if (wants_commands() && !existing_.sets("recovery_command") && config_.recovery_command.empty()) {
         add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
@@ -757,12 +761,16 @@ Status InitCommand::check_operations() {
         add_to_do("{}", finding.text);
         prevented_ |= finding.prevents;
     }
+    has_checked_ = true;
     const std::string written = text_;
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
     }
     for (const std::string &advice : failover_advice(config_, load_config_text(text_, config_file_).sources)) {
         add_to_do("{}", advice);
+    }
+    if (text_ != written && written == existing_.text) {
+        add_done("Written", config_file_);
     }
     return text_ == written ? Status(Ok{}) : write_for_service(config_file_, text_, owner_, FileAccess::read);
 }

@@ -841,8 +841,8 @@ constexpr Parameter kTable[] = {
      "demote_command is unset or fails. A forced promotion ignores this parameter."},
     {"failover_require_writable", failover, BoolType{&Config::failover_require_writable}, kReload,
      "Keeps a failover from promoting a standby on which clients could not commit.",
-     "This concerns two servers with synchronous replication: the promoted standby would have no synchronous standby. A forced "
-     "promotion ignores this parameter. pgbalancer init turns it on."},
+     "This concerns two servers with synchronous replication: the promoted standby would have no synchronous standby. "
+     "bctl nodes promote ignores this parameter. pgbalancer init turns it on."},
     {"cluster_admin_user", failover, TextType{&Config::cluster_admin_user, TextKind::plain}, kGuardedReload,
      "Superuser with which pgbalancer promotes a standby and reconfigures the other standbys.",
      "Empty means health_check_user with its password."},

@@ -71,13 +71,17 @@ def test_an_installation_by_printed_sql_gets_the_settings(site, pair):
     assert ADVISED.items() <= written(site).items()
 
 
-def test_auto_recovery_stays_off_where_a_recovery_would_fail(site, pair):
+def test_auto_recovery_stays_off_until_a_recovery_works(site, pair):
     standby = pair.nodes[1]
     (standby.data / "pg_hba.conf").write_text(f"local all all trust\nhost all all {HOST}/32 trust\n")
     standby.reload()
     report = init(site, pair, "--no-start")
     assert "auto_recovery" not in written(site) and "until you recover it" in report, report
     assert "host replication" in report and "set auto_recovery = on, after you correct" in report, report
+    (standby.data / "pg_hba.conf").write_text((pair.primary.data / "pg_hba.conf").read_text())
+    standby.reload()
+    init(site, pair, "--no-start")
+    assert ADVISED.items() <= written(site).items()
 
 
 def test_a_former_primary_returns_as_a_standby_without_a_command(site, pair):

@@ -520,7 +520,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     if (is_unproven && status == NodeStatus::quarantined) {
         log_at(LogLevel::warning, "node {} ({}) runs as a primary; checking whether node {} is still the primary",
                published.id, address_of(published), id(primary_));
-    } else if (changed || recovers || !good) {
+    } else if (changed || recovers || (!good && !is_becoming_standby(shared_, index))) {
         log_at(split_brain           ? LogLevel::error
                : good || is_harmless ? LogLevel::notice
                                      : LogLevel::warning,
