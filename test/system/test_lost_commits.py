@@ -7,6 +7,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
+from support import processes
 from support.bctl import Bctl
 from support.moving_cluster import await_outcome, await_writes, end, primary_of, recovery, role_of, status_of
 from support.postgres import PostgresCluster
@@ -85,6 +86,8 @@ def test_commits_that_a_promotion_gives_up_stay_until_a_recovery_is_requested(mo
         assert_names(text, old, began, written)
 
     old.start()
+    for number in range(100, 120):  # PostgreSQL preallocates WAL files, filled with zeros
+        processes.run_as_server_user(["truncate", "--size=16M", old.data / "pg_wal" / f"{1:08X}{number:016X}"])
     assert "has commits that the primary lacks" in await_outcome(balancer, "recovery")
     assert bctl("maintenance", "on").code == 0  # no further attempt gets in the way
     declined = bctl.on_terminal("nodes", "recover", 0, answers=NO)
