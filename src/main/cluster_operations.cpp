@@ -207,9 +207,11 @@ NextCheck ClusterOperations::check_rejoin() {
                                       !has_no_source(last_answers(shared_, static_cast<int>(i))),
                            // WAL from an old timeline does not count: it comes from a replaced primary.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
-                           .timeline = seen.timeline};
+                           .timeline = seen.timeline,
+                           .cascades = parts_.nodes.cascades(static_cast<int>(i))};
         }
     }
+    rejoin_.forget(primary);
     const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, timeline, monotonic_now());
     if (decision.node >= 0) {
         begin_automatic(OperationKind::recovery, decision.node, primary);
@@ -615,6 +617,7 @@ void ClusterOperations::finish(OperationState state, std::string_view outcome) {
     shared_.publish_operation(operation_);
     if (state == OperationState::succeeded && operation_.kind == OperationKind::recovery) {
         parts_.nodes.recovered(operation_.node);
+        rejoin_.forget(operation_.node);
     } else if (operation_.kind == OperationKind::restart) {
         parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
     }
@@ -696,6 +699,7 @@ void ClusterOperations::update_record(bool at_once) {
 // A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
 NextCheck ClusterOperations::check_as_follower() {
     leads_since_ = 0ns;
+    rejoin_ = {};
     restart_ends_at_.reset();
     (void)failover_due();
     return std::nullopt;

@@ -86,15 +86,17 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
     RejoinDecision decision;
     for (size_t i = 0; i < nodes.size(); i++) {
         Node &node = nodes_[i];
-        if (nodes[i].standby) {
-            node.timeline = nodes[i].receiving ? std::max(nodes[i].timeline, timeline)
-                                               : node.timeline.value_or(std::max(nodes[i].timeline, 1U));
+        if (!nodes[i].standby) {
+            node.was_left_behind = node.timeline.value_or(timeline) < timeline && !node.cascades;
+        } else if (nodes[i].receiving && !node.was_left_behind) {
+            node = {};
+            node.cascades = nodes[i].cascades;
+            node.timeline = std::max(nodes[i].timeline, timeline);
+        } else if (!node.timeline) {
+            node.timeline = std::max(nodes[i].timeline, 1U);
         }
         if (!nodes[i].standby || node.timeline >= timeline) {
             node.idle_since.reset();
-            if (nodes[i].receiving) {
-                node.repointed_to.reset();
-            }
             continue;
         }
         node.idle_since = node.idle_since.value_or(now);
@@ -105,11 +107,18 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
             decision.check_at = earliest(decision.check_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
+            node.was_left_behind = false;
             node.repointed_to = primary;
             node.repointed_at = now;
         }
     }
     return decision;
+}
+
+void RejoinWatch::forget(size_t node) {
+    if (node < nodes_.size()) {
+        nodes_[node] = {};
+    }
 }
 
 // ---- Schedules ----

@@ -69,6 +69,7 @@ struct StandbyView {
     bool standby = false; // the server answers and reports that it is a standby
     bool receiving = false;
     uint32_t timeline = 0; // 0 = not known
+    bool cascades = false; // see NodeTable::cascades()
 };
 
 struct RejoinDecision {
@@ -83,9 +84,15 @@ class RejoinWatch {
     // every 5 minutes, unless the primary changes or the standby receives WAL in between.
     RejoinDecision check(std::span<const StandbyView> nodes, uint64_t primary, uint32_t timeline,
                          std::chrono::nanoseconds now);
+    // Call this for the primary, and for a node that was recovered.
+    void forget(size_t node);
 
   private:
     struct Node {
+        bool cascades = false; // when the standby last streamed
+        // A direct standby was down at a promotion. It may get the new timeline through the old primary, but cannot
+        // confirm commits there.
+        bool was_left_behind = false;
         std::optional<std::chrono::nanoseconds> idle_since;
         // The timeline that the standby last streamed, or else had when it was first seen. Its present one proves
         // nothing, because that may come from an archive.

@@ -112,3 +112,14 @@ def test_a_cascade_stays_while_its_middle_standby_is_down(moving, guard, failove
     assert moving.nodes[2].scalar("SHOW primary_conninfo") == source and outcomes(balancer, "recovery") == recoveries
     moving.nodes[middle].start()
     await_condition(lambda: status_of(balancer, 2) == "up", 30)
+
+
+def test_a_standby_that_was_down_during_a_switchover_follows_the_new_primary(moving, guard):
+    balancer = guard(switchover_via_sql="on")
+    await_writes(balancer)
+    end(moving.nodes[2], signal.SIGINT)
+    await_condition(lambda: status_of(balancer, 2) == "down")
+    ctl(balancer, "promote", "1", "--wait", "60")
+    await_condition(lambda: status_of(balancer, 0) == "up")
+    moving.nodes[2].start()
+    await_condition(lambda: moving.nodes[1].scalar("SELECT count(*) FROM pg_stat_replication") == 2, 40)
