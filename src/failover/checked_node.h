@@ -81,6 +81,7 @@ std::string commits_wait(const CheckedNode &subject);
 std::string commits_wait_after_failover(const CheckedNode &subject);
 std::string commits_wait_after_switchover(const CheckedNode &subject);
 std::string becomes_asynchronous(const CheckedNode &subject);
+std::string omits_primary(const CheckedNode &subject);
 std::string has_unlisted_name(const CheckedNode &subject);
 std::string shares_listed_name(const CheckedNode &subject);
 std::string standby_would_lose_wal(const CheckedNode &subject);

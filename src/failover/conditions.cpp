@@ -167,8 +167,9 @@ std::string health_stays_silent(const CheckedNode &subject) {
 // ---- Settings that a standby needs at least as high as its primary ----
 
 // Describes the first setting that is lower on `standby`: "max_connections is 100 on node 1 and 200 on node 0".
-std::string lower_limit(const CheckedNode &standby, const CheckedNode &primary, std::string_view limits = "limits") {
-    const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
+std::string lower_limit(const CheckedNode &standby, const CheckedNode &primary, std::string_view limits = "limits",
+                        std::string_view own_limits = "limits") {
+    const std::vector<std::string> own = lines_of_answer(standby.answer(own_limits));
     const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
     for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
         if (number_or_zero<int64_t>(own[i + 1]) < number_or_zero<int64_t>(needed[i + 1])) {
@@ -194,7 +195,8 @@ std::string others_would_stop_replaying(const CheckedNode &subject) {
     std::vector<CheckedNode> others = subject.other_standbys();
     others.push_back(subject.primary());
     for (const CheckedNode &other : others) {
-        const std::string cause = lower_limit(other, subject);
+        const bool restarts = other.is_primary() && other.has_answer("limits_in_files"); // to become a standby
+        const std::string cause = lower_limit(other, subject, "limits", restarts ? "limits_in_files" : "limits");
         if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
             return fmt::format("after a promotion of this node, {} could not replay the new WAL: {}", numbered(other),
                                cause);
@@ -326,6 +328,7 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = becomes_asynchronous,
      .hint = kSynchronousHint},
+    {.name = "lists_primary", .hinders = kHindersPromotion, .warning = true, .problem = omits_primary},
     {.name = "unlisted_name", .hinders = kHindersConfirming, .problem = has_unlisted_name},
     {.name = "shared_name",
      .hinders = kHindersConfirming,

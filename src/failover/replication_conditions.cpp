@@ -185,6 +185,20 @@ std::string has_unlisted_name(const CheckedNode &subject) {
                              configured_name(subject), describe_mismatch(subject, later, ""));
 }
 
+// A base backup copies the primary's list, which often names only the standbys of that day.
+std::string omits_primary(const CheckedNode &subject) {
+    const CheckedNode primary = subject.primary();
+    const SynchronousNames listed = parse_synchronous_names(synchronous_names_of(subject));
+    if (subject.cluster.primary < 0 || !listed.lists(present_name(subject)) || listed.lists(configured_name(primary)) ||
+        primary.backend().tags.nosync() || !has_unlisted_name(primary).empty() ||
+        !commits_wait_after_switchover(subject).empty()) {
+        return {};
+    }
+    return fmt::format("after a promotion of this node, node {} could not confirm commits, so another standby's reboot "
+                       "could block them\ton every server, add \"{}\" to synchronous_standby_names",
+                       primary.backend().id, configured_name(primary));
+}
+
 std::string shares_listed_name(const CheckedNode &subject) {
     const std::string name = configured_name(subject);
     return subject.is_primary() && parse_synchronous_names(synchronous_names_of(subject)).lists(name) &&

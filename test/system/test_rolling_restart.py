@@ -64,6 +64,7 @@ def test_a_changed_limit_decides_the_order(moving, guard, settings, restart_all,
     change(changed, f"max_connections = {value}")
     done = restart_all(balancer, "--if-pending", "-F", "json", restarts=sorted(order))
     assert json.loads(done.out)["restarted"] == order and sorted(moving.roles()) == ["primary", "standby", "standby"]
+    assert "could not replay" not in done.err
     assert (moving.roles()[0] == "primary") == (order[0] == 0)
     assert {server.scalar("SHOW max_connections") for server in changed} == {str(value)}
     restart_all(balancer, "--if-pending", restarts=[])

@@ -130,3 +130,10 @@ def test_a_primary_with_the_name_of_a_standby_is_reported(moving, guard):
     configure(moving.nodes, synchronous_standby_names="server1")
     balancer = guard(backend_application_name0="server1", backend_application_name1="other")
     assert "a standby of this primary has that name" in balancer.command("check", "--online").stderr
+
+
+def test_a_list_of_only_the_standbys_is_reported_before_and_by_a_switchover(moving, guard):
+    configure(moving.nodes, synchronous_standby_names="ANY 1 (server1, server2)")
+    balancer = guard(switchover_via_sql="on")
+    assert 'add "server0" to synchronous_standby_names' in balancer.command("check", "--online").stderr
+    assert "node 0 could not confirm commits" in balancer.command("ctl", "promote", "1", "--wait", "30").stdout
