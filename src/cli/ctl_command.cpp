@@ -6,6 +6,7 @@
 #include "common/clock.h"
 #include "common/text.h"
 #include "ipc/control_channel.h"
+#include "ipc/operation_hints.h"
 #include "main/control_socket.h"
 #include "main/process/child_policy.h"
 #include "pgclient/server_text.h"
@@ -224,6 +225,9 @@ int send_ctl_request(const Config &config, const CtlRequest &request) {
     if (message->fd) {
         const auto text = read_sealed_text(message->fd);
         fputs(text ? text->c_str() : text.error().message.c_str(), stdout);
+    } else if (const std::string_view warning = warning_in(*answer); !warning.empty()) {
+        printf("%.*s\n", static_cast<int>(strcspn(answer->message, ";")), answer->message);
+        fmt::print(stderr, "warning: {}\n", warning);
     } else {
         print_answer(*answer, accepted ? stdout : stderr);
     }

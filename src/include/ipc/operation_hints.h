@@ -1,11 +1,20 @@
 // operation_hints.h: words in the outcome of an operation that bctl acts on. Other releases of bctl depend on them.
 #pragma once
 
+#include "ipc/control_channel.h"
+
 #include <string_view>
 
 namespace pgbalancer {
 
 // A restart or switchover has stopped no server, because a standby cannot start with a lower limit than the primary's.
 inline constexpr std::string_view kRestartPrimaryFirst = "restart the primary with the lower value first";
+
+// Returns the commits that an operation which has just begun gives up, or an empty text.
+inline std::string_view warning_in(const AnswerBody &answer) {
+    const std::string_view message(answer.message, strnlen(answer.message, sizeof answer.message));
+    const size_t end = message.find("; ");
+    return answer.code == AnswerCode::begun && end != std::string_view::npos ? message.substr(end + 2) : "";
+}
 
 } // namespace pgbalancer

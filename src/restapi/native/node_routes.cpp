@@ -3,6 +3,7 @@
 #include "common/text.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
+#include "ipc/operation_hints.h"
 #include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
@@ -301,8 +302,8 @@ Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request,
             operation.id = answer.operation;
             (void)api.shared().read_operation(answer.operation, operation);
             Json body = describe(operation);
-            if (const std::string_view said = answer.message; said.find("; ") != std::string_view::npos) {
-                body.set("warning", said.substr(said.find("; ") + 2)); // the commits that are given up
+            if (const std::string_view warning = warning_in(answer); !warning.empty()) {
+                body.set("warning", warning);
             }
             return json_response(body);
         });
