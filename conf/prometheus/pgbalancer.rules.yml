@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) denies {{ $labels.login }} the login or a required privilege
       - alert: PgbalancerFailoverNotReady
-        expr: pgbalancer_failover_ready == 0 and on (instance) count by (instance) (pgbalancer_backend_up) > 1 unless on (instance) pgbalancer_maintenance == 1
+        expr: pgbalancer_failover_ready == 0 and on (instance) count by (instance) (pgbalancer_backend_up) > 1 unless on (instance) (pgbalancer_maintenance == 1 or pgbalancer_failover_automatic == 0)
         for: 5m
         labels: {severity: warning}
         annotations:

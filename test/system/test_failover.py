@@ -521,6 +521,7 @@ def test_a_login_that_is_refused_is_known_before_it_is_needed(moving, guard):
     assert obstacle.split(": ")[0] in balancer.command("ctl", "forecast").stdout
     assert logins(balancer) == {"health_check_user": "1", "sr_check_user": "1", "cluster_admin_user": "0"}
     assert "pgbalancer_failover_ready 0\n" in rest.get("/metrics").text
+    assert "pgbalancer_failover_automatic 1\n" in rest.get("/metrics").text
     line = f":{moving.nodes[1].port}): the login of cluster_admin_user"
     assert balancer.log_text().count(f"{line} is refused") == 1
 

@@ -49,7 +49,7 @@ failover_total{reason}, backend_detach_total{node_id,hostname}, backend_attach_t
 retries_total{reason}, bytes_total{direction}, worker_restarts_total, watchdog_state, watchdog_quorum, watchdog_term,
 sqlstate_errors_total{class},
 watchdog_writes, watchdog_virtual_ip, errors_total, cancel_requests_total, client_handovers_total, statement_cache_hits_total, statement_cache_misses_total,
-failover_ready, maintenance, backend_login_ok{node_id,hostname,login}, tls_clients, tls_handshakes_total{result},
+failover_ready, failover_automatic, maintenance, backend_login_ok{node_id,hostname,login}, tls_clients, tls_handshakes_total{result},
 clients_logging_in, login_failures_total, login_refusals_total,
 pool_clients{database,user,state}, pool_timeouts_total{database,user,timeout}, pool_wait_duration_seconds_bucket{database,user,le},
 pool_wait_duration_seconds_sum{database,user}, pool_wait_duration_seconds_count{database,user},
@@ -232,7 +232,7 @@ MOVED_ELSEWHERE = {
     'backend_role{role="standby"}', "backend_replication_lag_bytes", "backend_replication_lag_seconds", "watchdog_state",
     "watchdog_quorum", "watchdog_term", "watchdog_virtual_ip", "backend_refuses_logins", "failover_ready", "maintenance",
     "tls_clients", 'tls_handshakes_total{result="success"}', 'tls_handshakes_total{result="failure"}',
-    "clients_logging_in", "login_failures_total", "login_refusals_total",
+    "clients_logging_in", "login_failures_total", "login_refusals_total", "failover_automatic",
 }  # fmt: skip
 
 

@@ -4,6 +4,7 @@
 #include "common/json.h"
 #include "config.h"
 #include "failover/forecast.h"
+#include "pgclient/logins.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/metrics_text.h"
@@ -131,6 +132,9 @@ class ClusterMetrics {
         text_.single("failover_ready", gauge,
                      "Whether a standby would be promoted if the primary failed now (1=yes, 0=no)",
                      forecast_failover(shared_, config_).ready() ? 1 : 0);
+        text_.single("failover_automatic", gauge,
+                     "Whether pgbalancer itself is configured to promote standbys (1=yes, 0=no)",
+                     promotes_standbys(config_) ? 1 : 0);
         text_.single("maintenance", gauge,
                      "Whether maintenance mode is on, which disables automatic failover (1=yes, 0=no)",
                      shared_.in_maintenance() ? 1 : 0);
