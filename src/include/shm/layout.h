@@ -374,7 +374,7 @@ struct Operation {
 inline constexpr uint64_t kOperationEntries = 32;
 struct OperationRingShm {
     std::atomic<uint64_t> last{0};
-    std::array<SeqlockShm<Operation>, kOperationEntries> entries;
+    std::array<DoubleSeqlockShm<Operation>, kOperationEntries> entries;
 };
 
 // ---- Scheduled operations --------------------------------------------------------------------------
