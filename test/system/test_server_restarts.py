@@ -88,12 +88,26 @@ def test_a_former_primary_is_called_that_until_it_is_recovered(moving, guard):
     assert "former primary" not in health(balancer)["reason"]
 
 
-def test_a_former_primary_without_commits_of_its_own_becomes_a_standby(moving, guard):
+@pytest.mark.parametrize(
+    "signum, statements, is_recovered",
+    [
+        (signal.SIGINT, "SELECT", True),
+        (signal.SIGINT, "ANALYZE", True),
+        (signal.SIGKILL, "ANALYZE", True),
+        (signal.SIGINT, "INSERT INTO written VALUES (-1); ANALYZE written", False),
+        (signal.SIGINT, "BEGIN; SAVEPOINT s; INSERT INTO written VALUES (-1); RELEASE s; ANALYZE written; COMMIT", False),
+    ],
+    ids=["nothing", "statistics", "statistics after a crash", "a row", "a row in a subtransaction"],
+)
+def test_a_former_primary_becomes_a_standby_unless_it_has_data_of_its_own(moving, guard, signum, statements, is_recovered):
     balancer = guard(auto_recovery="on", auto_recovery_lossless="on", **recovery(moving))
-    replace_primary(moving, balancer)
+    replace_primary(moving, balancer, signum)
+    ctl(balancer, "maintenance", "on")
     moving.primary.start()
-    assert await_outcome(balancer, "recovery").startswith("succeeded")
-    assert moving.await_same_rows("written") == 1
+    moving.primary.query(statements)
+    ctl(balancer, "maintenance", "off")
+    assert ("is a standby of" if is_recovered else "has commits that the primary lacks") in await_outcome(balancer, "recovery")
+    await_condition(lambda: moving.primary.query("TABLE written") == [(1 if is_recovered else -1,)])
 
 
 @pytest.mark.parametrize("failover", [False, True], ids=["first timeline", "after a failover"])
