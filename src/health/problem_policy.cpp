@@ -254,9 +254,16 @@ WaitExplanation explain_former_primary(const NodeSnapshot &node, int64_t lasted_
                                ? "The server runs, and accepts writes from clients that bypass pgbalancer."
                                : "The server does not answer, and would start as a second primary."),
                "");
-    writer.advise(
-        "Make the server a standby; its machine must be running. That removes any commits that only this server has.",
-        fmt::format("bctl nodes recover {}", node.id));
+    const std::string command = fmt::format("bctl nodes recover {}", node.id);
+    if (node.fault == NodeFault::other_cluster) {
+        writer.advise("The server has another cluster, as after pg_upgrade, and lacks the commits since the failover. "
+                      "Stop it, move its data away, and recover the node. To upgrade, see MAINTENANCE.md.",
+                      command);
+    } else {
+        writer.advise("Make the server a standby; its machine must be running. That removes any commits that only "
+                      "this server has.",
+                      command);
+    }
     return writer.finish(lasted_ms);
 }
 

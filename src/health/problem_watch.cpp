@@ -181,7 +181,7 @@ void ProblemWatch::check_standbys() {
 void ProblemWatch::check_former_primaries() {
     for (int index = 0; index < shared_.node_count() && shared_.primary_node() >= 0; index++) {
         NodeSnapshot node;
-        if (shared_.read_node(index, node) && node.former_primary && node.fault != NodeFault::other_cluster &&
+        if (shared_.read_node(index, node) && node.former_primary &&
             (node.status == NodeStatus::down || node.status == NodeStatus::quarantined) &&
             !is_becoming_standby(shared_, index)) {
             problems_.push_back(explain_former_primary(node, (wall_now_us() - node.last_status_change_us) / 1000));

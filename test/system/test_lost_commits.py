@@ -37,7 +37,8 @@ def assert_names(text: str, server, earliest: datetime, latest: datetime) -> Non
 
 @pytest.mark.parametrize("count", [1, 3], ids=["alone", "through a follower"])
 def test_attaching_an_upgraded_primary_names_the_standby_that_took_writes(moving, guards, session_directory, tmp_path, count):
-    balancer = guards(count, backend_tags2="nofailover", auto_recovery="on", **recovery(moving))[-1]
+    balancers = guards(count, backend_tags2="nofailover", auto_recovery="on", **recovery(moving))
+    balancer = balancers[-1]
     bctl, upgraded, promoted = Bctl(tmp_path, "-p", balancer.rest_port), moving.nodes[0], moving.nodes[1]
     await_writes(balancer)
     stopped = now()
@@ -45,12 +46,13 @@ def test_attaching_an_upgraded_primary_names_the_standby_that_took_writes(moving
     await_condition(lambda: primary_of(balancer) == 1, 30)
     await_writes(balancer)
     written = now()
-    end(promoted, signal.SIGINT)
-    await_condition(lambda: primary_of(balancer) is None)
     shutil.rmtree(upgraded.data)
     PostgresCluster.copy_template(session_directory, upgraded, "C")  # another system identifier, as after pg_upgrade
     upgraded.set(listen_addresses=upgraded.host)
     upgraded.start()
+    await_condition(lambda: "lacks the commits since the failover" in bctl("why").out)
+    end(promoted, signal.SIGINT)
+    await_condition(lambda: all(primary_of(member) is None for member in balancers))
 
     declined = bctl.on_terminal("nodes", "attach", 0, "--force", answers=NO)
     assert_names(declined.text, promoted, stopped, written)

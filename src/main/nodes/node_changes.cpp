@@ -473,7 +473,9 @@ std::string NodeTable::reason_of(int index, NodeStatus status) const {
         return "former primary, which is being made a standby";
     }
     if (status == NodeStatus::quarantined) {
-        return "former primary: " + reason;
+        const bool is_foreign = node.published.fault == NodeFault::other_cluster;
+        return fmt::format("former primary: {}{}", reason,
+                           is_foreign ? "; with an empty data directory, the node needs recovery" : "");
     }
     return fmt::format("former primary: {}; the node needs recovery",
                        !reason.empty() ? reason
