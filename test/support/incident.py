@@ -26,6 +26,7 @@ class Incident:
     def __init__(self, session: Any, stack: ExitStack, cluster: Any, dbname: str):
         self.session, self.stack, self.cluster, self.dbname = session, stack, cluster, dbname
         self.planted = self.named = 0.0
+        self.aftermath: list[str] = []  # the causes that the remedy leaves behind
 
     def start(self, **settings: Any) -> None:
         self.started = time.time()
@@ -101,4 +102,4 @@ class Incident:
     def await_relief(self, waiters: list[RawClient]) -> None:
         for client in waiters:
             assert b"E" not in [message.kind for message in client.receive_ready()]
-        await_condition(lambda: self.causes() == [], 30)
+        await_condition(lambda: [cause["cause"] for cause in self.causes()] == self.aftermath, 30)

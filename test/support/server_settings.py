@@ -11,6 +11,15 @@ def configure(server: PostgresServer, name: str, value: str) -> None:
     await_condition(lambda: server.scalar(f"SHOW {name}") == value)
 
 
+def configure_all(servers: list[PostgresServer], **settings: object) -> None:
+    """Like configure(), but in each server's postgresql.conf."""
+    for server in servers:
+        server.set(**settings)
+        server.reload()
+        for name, value in settings.items():
+            await_condition(lambda: server.scalar(f"SHOW {name}") == str(value), what=f"{name} is in force")
+
+
 def follow(standby: PostgresServer, primary: PostgresServer) -> None:
     standby.query(f"ALTER SYSTEM SET primary_conninfo = 'host={primary.host} port={primary.port} user=postgres'")
     standby.query("SELECT pg_reload_conf()")

@@ -26,17 +26,10 @@ from support.moving_cluster import (
 )
 from support.paths import postgres_major, postgres_program
 from support.rest_client import RestClient
+from support.server_settings import configure_all
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
-
-
-def configure(servers, **settings) -> None:
-    for server in servers:
-        server.set(**settings)
-        server.reload()
-        for name, value in settings.items():
-            await_condition(lambda: server.scalar(f"SHOW {name}") == str(value), what=f"{name} is in force")
 
 
 def restart(server, **settings) -> None:
@@ -68,15 +61,15 @@ def switch_over(balancer, node: int, number: int = 1) -> str:
 
 
 def test_a_delayed_standby_is_not_expected_to_confirm_commits_after_a_failover(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    configure(moving.nodes[2:], recovery_min_apply_delay="1h")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    configure_all(moving.nodes[2:], recovery_min_apply_delay="1h")
     assert not await_forecast(guard(backend_tags2="nofailover"), "obstacle", "commits would wait")["ready"]
 
 
 def test_sessions_do_not_wait_for_a_standby_that_commits_do_not_need(moving, guard):
     moving.nodes.append(moving.add_standby())
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    configure(moving.nodes[3:], recovery_min_apply_delay="1h")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    configure_all(moving.nodes[3:], recovery_min_apply_delay="1h")
     balancer = guard(backend_tags3="nofailover")
     await_writes(balancer)
     await_forecast(balancer, "ready", "True")
@@ -89,7 +82,7 @@ def test_sessions_do_not_wait_for_a_standby_that_commits_do_not_need(moving, gua
 def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     moving.nodes.append(moving.add_standby())
     cascade(moving, 3, 2)
-    configure(moving.nodes, synchronous_standby_names="ANY 2 (server1, server2, server3)")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 2 (server1, server2, server3)")
     balancer = guard(backend_tags2="nofailover", backend_tags3="nofailover", switchover_via_sql="on")
     await_writes(balancer)
     moving.await_replay()
@@ -107,8 +100,8 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
 def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from_a_backup(moving, guard, is_restored):
     primary, confirming, other = moving.nodes
     end(other)
-    configure([confirming], recovery_min_apply_delay="1h")
-    configure([primary], synchronous_standby_names="server1")
+    configure_all([confirming], recovery_min_apply_delay="1h")
+    configure_all([primary], synchronous_standby_names="server1")
     primary.query("INSERT INTO written VALUES (0)")  # the standby's replay waits at this commit
     confirming.stop()
     confirming.back_up()
@@ -116,7 +109,7 @@ def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from
     confirming.start()
     balancer = guard()
     await_successor(balancer, 1)
-    configure([confirming], recovery_min_apply_delay="1h")
+    configure_all([confirming], recovery_min_apply_delay="1h")
     primary.query("INSERT INTO written VALUES (4711)")
     await_saved_position(balancer, primary, 1)
     with processes.stopped(balancer.pid):
@@ -132,7 +125,7 @@ def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from
 
     await_refusal("before its restart")
     await_refusal("a retry after its replay may succeed")
-    configure([confirming], recovery_min_apply_delay=0)
+    configure_all([confirming], recovery_min_apply_delay=0)
     if is_restored:
         await_refusal("was set back")
         await_condition(lambda: balancer.command("ctl", "promote", "1", "--force").returncode == 0, 20, "the promotion is accepted")
@@ -146,7 +139,7 @@ def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_t
     confirming.stop()
     confirming.back_up()
     confirming.start()
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
     balancer = guard(startup_grace="1s", **({"health_check_timeout": "60s"} if meanwhile == "connections stay open" else {}))
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
@@ -200,7 +193,7 @@ def test_health_names_a_wraparound(moving, guard, counter):
 
 
 def test_a_successor_that_would_be_its_own_synchronous_standby_is_refused(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="server1")
+    configure_all(moving.nodes, synchronous_standby_names="server1")
     balancer = guard(switchover_via_sql="on")
     told = await_forecast(balancer, "obstacle", "commits would wait")
     assert not told["ready"] and "node 1 " in told["obstacle"]
@@ -209,7 +202,7 @@ def test_a_successor_that_would_be_its_own_synchronous_standby_is_refused(moving
     assert outcome.startswith("failed") and "synchronous_standby_names = 'server1'" in outcome
     assert writes(balancer)
     # The operation asks the servers again, and a value that waits for a reload counts.
-    configure(moving.nodes, synchronous_standby_names='ANY 1 (server0, "SERVER1", server2)')
+    configure_all(moving.nodes, synchronous_standby_names='ANY 1 (server0, "SERVER1", server2)')
     moving.nodes[1].query("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
     assert "synchronous_standby_names = 'nobody'" in switch_over(balancer, 1, 2)
     moving.nodes[1].query("ALTER SYSTEM RESET synchronous_standby_names")
@@ -218,7 +211,7 @@ def test_a_successor_that_would_be_its_own_synchronous_standby_is_refused(moving
 
 
 def test_commits_that_wait_for_an_absent_standby(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="*")
+    configure_all(moving.nodes, synchronous_standby_names="*")
     balancer = guard()
     await_successor(balancer, 1)
     await_health(balancer, "ok")
@@ -239,18 +232,18 @@ def test_a_receiver_that_streams_but_confirms_nothing_does_not_hide_waiting_comm
     receiver = processes.spawn([postgres_program("pg_receivewal"), "-d", login, "-D", session_directory.make("wal")])
     try:
         await_condition(lambda: moving.primary.scalar("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == 3)
-        configure([moving.primary], synchronous_standby_names="archive")
+        configure_all([moving.primary], synchronous_standby_names="archive")
         await_health(guard(), "degraded", "commits wait for a standby that is not connected")
     finally:
         processes.stop(receiver)
 
 
 def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, guard):
-    configure([moving.primary], synchronous_standby_names="FIRST 2 (server1, elsewhere)")
+    configure_all([moving.primary], synchronous_standby_names="FIRST 2 (server1, elsewhere)")
     users = {"cluster_admin_user": "", "health_check_user": "app", "sr_check_user": "app"}
     balancer = guard(**users, **{f"backend_flag{node}": "DISALLOW_TO_FAILOVER" for node in range(3)})
     await_health(balancer, "degraded", "commits wait for a standby that is not connected")
-    configure([moving.primary], synchronous_standby_names="FIRST 2 (server1, server2)")
+    configure_all([moving.primary], synchronous_standby_names="FIRST 2 (server1, server2)")
     await_health(balancer, "ok")
 
 
@@ -275,7 +268,7 @@ def check_that_the_failover_waits_for_node_1(moving, balancer) -> None:
 
 
 def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(moving, guard):
-    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    configure_all([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(health_check_user="app")
     await_successor(balancer, 1)
     leave_a_commit_only_on_node_1(moving, balancer)
@@ -285,7 +278,7 @@ def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(mov
 
 @pytest.mark.parametrize("restarted", [False, True], ids=["running", "restarted"])
 def test_no_acknowledged_commit_is_lost_before_the_first_replication_check(moving, guard, restarted):
-    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    configure_all([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(sr_check_period=0, startup_grace="1s")
     leave_a_commit_only_on_node_1(moving, balancer)
     if restarted:
@@ -297,7 +290,7 @@ def test_no_acknowledged_commit_is_lost_before_the_first_replication_check(movin
 
 
 def test_no_acknowledged_commit_is_lost_if_its_standby_is_gone_at_the_first_replication_check(moving, guard):
-    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    configure_all([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(sr_check_period=0)
     leave_a_commit_only_on_node_1(moving, balancer)
     balancer.write_conf(sr_check_period="50ms")
@@ -312,7 +305,7 @@ def test_no_acknowledged_commit_is_lost_if_its_standby_is_gone_at_the_first_repl
 def test_no_acknowledged_commit_is_lost_while_the_replication_checks_fail(moving, guard, ended):
     """The health process may not log in again to read the positions, so it never learns that node 1 has become synchronous."""
     moving.primary.query("CREATE ROLE sampler LOGIN SUPERUSER")
-    configure([moving.primary], synchronous_standby_names="server2")
+    configure_all([moving.primary], synchronous_standby_names="server2")
     balancer = guard(sr_check_user="sampler", sr_check_period="50ms")
     state = balancer.directory / "pgbalancer.state"
     await_condition(lambda: '"num_sync": 1' in state.read_text(), what="node 2 is known to be the synchronous standby")
@@ -324,7 +317,7 @@ def test_no_acknowledged_commit_is_lost_while_the_replication_checks_fail(moving
         [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
         processes.send_signal(health, signal.SIGKILL)
     await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "the login is refused")
-    configure([moving.primary], synchronous_standby_names="server1")
+    configure_all([moving.primary], synchronous_standby_names="server1")
     leave_a_commit_only_on_node_1(moving, balancer)
     end(moving.primary)
     check_that_the_failover_waits_for_node_1(moving, balancer)
@@ -338,7 +331,7 @@ def test_a_lost_asynchronous_standby_blocks_no_failover_before_the_first_replica
 
 
 def test_a_synchronous_primary_that_is_dead_at_the_first_start_is_replaced(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
     end(moving.primary)
     await_writes(guard(startup_grace="1s"))
 
@@ -354,7 +347,7 @@ def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
 
 
 def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
-    configure([moving.primary], synchronous_standby_names="server2")
+    configure_all([moving.primary], synchronous_standby_names="server2")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
     moving.primary.query("CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
     balancer = guard(switchover_via_sql="on")
@@ -438,7 +431,7 @@ def test_settings_of_a_standby_that_would_break_its_promotion(moving, guard):
 
 @pytest.mark.since_postgres(17)
 def test_standbys_that_cannot_be_told_to_follow(moving, guard):
-    configure(moving.nodes, allow_alter_system="off", synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    configure_all(moving.nodes, allow_alter_system="off", synchronous_standby_names="ANY 1 (server0, server1, server2)")
     balancer = guard(switchover_via_sql="on")
     await_health(balancer, "degraded", "node 2: allow_alter_system is off")
     assert not await_forecast(balancer, "obstacle", "no standby would follow it")["ready"]

@@ -8,6 +8,7 @@ import pytest
 from support import processes
 from support.moving_cluster import RECEIVER_RESTART_SECONDS, MovingCluster, end
 from support.postgres import HOST
+from support.server_settings import configure_all
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -41,14 +42,6 @@ def init(site, cluster, *options) -> str:
 
 def written(site) -> dict[str, str]:
     return dict(re.findall(r"(?m)^(\w+) = '?(.*?)'?$", site.conf.read_text()))
-
-
-def configure(servers, **settings) -> None:
-    for server in servers:
-        server.set(**settings)
-        server.reload()
-        for name, value in settings.items():
-            await_condition(lambda: server.scalar(f"SHOW {name}") == value, what=f"{name} is in force")
 
 
 def test_a_new_installation_gets_the_settings_and_an_existing_one_gets_advice(site, pair):
@@ -94,7 +87,7 @@ def test_a_former_primary_returns_as_a_standby_without_a_command(site, pair):
 
 
 def test_the_primary_confirms_commits_after_a_switchover(site, moving):
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (n0, server1, server2)")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (n0, server1, server2)")
     report = init(site, moving)
     assert written(site).get("backend_application_name0") == "n0" and "prevents" not in report, report
     await_condition(lambda: "would be promoted" in site.run("ctl", "forecast").stdout, 30)
@@ -106,7 +99,7 @@ def test_the_primary_confirms_commits_after_a_switchover(site, moving):
 
 @pytest.mark.parametrize("clue", [{"cluster_name": "b"}, {"primary_conninfo": "application_name=b"}], ids=lambda clue: next(iter(clue)))
 def test_the_primarys_own_settings_decide_between_unused_names(site, pair, clue):
-    configure(pair.nodes, synchronous_standby_names="ANY 1 (a, b, server1)")
+    configure_all(pair.nodes, synchronous_standby_names="ANY 1 (a, b, server1)")
     pair.primary.set(**clue)
     pair.primary.restart()
     pair.await_roles("primary", "standby")
@@ -115,14 +108,14 @@ def test_the_primarys_own_settings_decide_between_unused_names(site, pair, clue)
 
 
 def test_without_a_clue_init_says_which_name_to_set(site, pair):
-    configure(pair.nodes, synchronous_standby_names="ANY 1 (a, b, server1)")
+    configure_all(pair.nodes, synchronous_standby_names="ANY 1 (a, b, server1)")
     report = init(site, pair, "--no-start")
     assert "backend_application_name0" not in written(site) and "set backend_application_name0 to 'a' or 'b'" in report, report
 
 
 @pytest.mark.parametrize("requires_writable", [True, False])
 def test_init_check_and_forecast_agree_on_a_synchronous_pair(site, pair, requires_writable):
-    configure(pair.nodes, synchronous_standby_names="*")
+    configure_all(pair.nodes, synchronous_standby_names="*")
     site.conf.write_text(site.by_hand + ("" if requires_writable else "failover_require_writable = off\n"))
     report = init(site, pair)
     assert ("promotes a standby by itself" in report) != requires_writable, report
@@ -135,7 +128,7 @@ def test_init_check_and_forecast_agree_on_a_synchronous_pair(site, pair, require
 
 
 def test_missing_wal_retention_is_a_warning_whose_sql_cures_it(site, pair):
-    configure(pair.nodes, wal_keep_size="0")
+    configure_all(pair.nodes, wal_keep_size="0")
     report = init(site, pair)
     checked = site.run("check", "--online")
     assert checked.returncode == 0 and "no errors" in checked.stdout
@@ -153,7 +146,7 @@ def test_missing_wal_retention_is_a_warning_whose_sql_cures_it(site, pair):
 @pytest.mark.parametrize("keeper", [{"primary_slot_name": "own"}, {"restore_command": "false"}], ids=["slot", "archive"])
 def test_a_slot_or_an_archive_keeps_wal_only_for_the_standby(site, pair, keeper):
     pair.primary.query("SELECT pg_create_physical_replication_slot('own')")
-    configure(pair.nodes, wal_keep_size="0")
+    configure_all(pair.nodes, wal_keep_size="0")
     pair.nodes[1].set(**keeper)
     pair.nodes[1].restart()
     report = init(site, pair, "--no-start")
@@ -161,7 +154,7 @@ def test_a_slot_or_an_archive_keeps_wal_only_for_the_standby(site, pair, keeper)
 
 
 def test_an_unused_slot_is_reported_once_it_holds_much_wal(site, pair):
-    configure([pair.primary], max_wal_size="64MB")
+    configure_all([pair.primary], max_wal_size="64MB")
     pair.primary.query("CHECKPOINT; SELECT pg_create_physical_replication_slot('forgotten', true)")
     assert "forgotten" not in init(site, pair, "--no-start")
     while pair.primary.scalar("SELECT pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots") <= 64 << 20:

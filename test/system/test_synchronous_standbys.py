@@ -16,6 +16,7 @@ from support.moving_cluster import (
     writes,
 )
 from support.rest_client import RestClient
+from support.server_settings import configure_all
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -33,14 +34,6 @@ def moving(request, session_directory):
     cluster.stop()
 
 
-def configure(servers, **settings) -> None:
-    for server in servers:
-        server.set(**settings)
-        server.reload()
-        for name, value in settings.items():
-            await_condition(lambda: server.scalar(f"SHOW {name}") == value, what=f"{name} is in force")
-
-
 def health(balancer) -> dict:
     return RestClient(balancer.rest_port).get("/api/v1/health").json
 
@@ -48,7 +41,7 @@ def health(balancer) -> dict:
 @two_servers
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL], ids=["shutdown", "crash"])
 def test_commits_work_again_when_the_primary_is_back(moving, guard, how):
-    configure(moving.nodes, synchronous_standby_names="*")
+    configure_all(moving.nodes, synchronous_standby_names="*")
     balancer = guard(failover_require_writable="on", startup_grace=1)
     obstacle = await_obstacle(balancer, "commits would wait")
     assert writes(balancer) and health(balancer)["status"] == "ok"
@@ -65,19 +58,19 @@ def test_commits_work_again_when_the_primary_is_back(moving, guard, how):
 
 @two_servers
 def test_the_refusal_says_how_to_promote_by_hand(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="*")
+    configure_all(moving.nodes, synchronous_standby_names="*")
     balancer = guard(failover_require_writable="on")
     await_obstacle(balancer, "commits would wait")
     end(moving.primary, signal.SIGKILL)
     assert "run bctl nodes promote 1)" in await_outcome(balancer, "failover", 2)
     promoted = balancer.command("ctl", "promote", "1", "--wait", "30")
     assert promoted.returncode == 0 and "commits would wait" in promoted.stdout, promoted.stderr
-    configure([moving.nodes[1]], synchronous_standby_names="")
+    configure_all([moving.nodes[1]], synchronous_standby_names="")
     await_writes(balancer)
 
 
 def test_three_servers_still_fail_over(moving, guard):
-    configure(moving.nodes, synchronous_standby_names=ALL_LISTED)
+    configure_all(moving.nodes, synchronous_standby_names=ALL_LISTED)
     balancer = guard(failover_require_writable="on")
     await_successor(balancer, 1)
     end(moving.primary, signal.SIGKILL)
@@ -86,7 +79,7 @@ def test_three_servers_still_fail_over(moving, guard):
 
 
 def test_a_refused_failover_happens_when_a_second_standby_returns(moving, guard):
-    configure(moving.nodes, synchronous_standby_names=ALL_LISTED)
+    configure_all(moving.nodes, synchronous_standby_names=ALL_LISTED)
     balancer = guard(failover_require_writable="on")
     end(moving.nodes[2])
     await_obstacle(balancer, "failover_require_writable")
@@ -108,7 +101,7 @@ def test_a_refused_failover_happens_when_a_second_standby_returns(moving, guard)
     ids=["the primary", "a standby after a recovery", "a standby now"],
 )
 def test_a_name_that_is_not_listed_is_reported(moving, guard, names, settings, problem, cure):
-    configure(moving.nodes, synchronous_standby_names=f"ANY 1 ({names})")
+    configure_all(moving.nodes, synchronous_standby_names=f"ANY 1 ({names})")
     balancer = guard(switchover_via_sql="on", **settings)
     assert cure in balancer.command("check", "--online").stderr
     await_condition(lambda: problem in health(balancer)["reason"], 20)
@@ -121,19 +114,19 @@ def test_a_name_that_is_not_listed_is_reported(moving, guard, names, settings, p
     ids=["no unused name", "all are listed", "nosync"],
 )
 def test_a_deliberate_list_is_not_reported(moving, guard, names, settings):
-    configure(moving.nodes, synchronous_standby_names=f"ANY 1 ({names})")
+    configure_all(moving.nodes, synchronous_standby_names=f"ANY 1 ({names})")
     assert "confirm commits" not in guard(switchover_via_sql="on", **settings).command("check", "--online").stderr
 
 
 @two_servers
 def test_a_primary_with_the_name_of_a_standby_is_reported(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="server1")
+    configure_all(moving.nodes, synchronous_standby_names="server1")
     balancer = guard(backend_application_name0="server1", backend_application_name1="other")
     assert "a standby of this primary has that name" in balancer.command("check", "--online").stderr
 
 
 def test_a_list_of_only_the_standbys_is_reported_before_and_by_a_switchover(moving, guard):
-    configure(moving.nodes, synchronous_standby_names="ANY 1 (server1, server2)")
+    configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(switchover_via_sql="on")
     assert 'add "server0" to synchronous_standby_names' in balancer.command("check", "--online").stderr
     assert "node 0 could not confirm commits" in balancer.command("ctl", "promote", "1", "--wait", "30").stdout

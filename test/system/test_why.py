@@ -105,6 +105,7 @@ def no_primary(incident):
     await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
     incident.send(waiters, WRITE)
     assert incident.await_cause("no_primary", "node 0 is down")["command"] == "bctl nodes promote 1"
+    incident.aftermath = ["former_primary"]
     return waiters
 
 
