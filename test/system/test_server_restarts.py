@@ -94,12 +94,15 @@ def test_a_former_primary_is_called_that_until_it_is_recovered(moving, guard):
         (signal.SIGINT, "SELECT", True),
         (signal.SIGINT, "ANALYZE", True),
         (signal.SIGKILL, "ANALYZE", True),
+        (signal.SIGINT, "VACUUM emptied", True),
         (signal.SIGINT, "INSERT INTO written VALUES (-1); ANALYZE written", False),
         (signal.SIGINT, "BEGIN; SAVEPOINT s; INSERT INTO written VALUES (-1); RELEASE s; ANALYZE written; COMMIT", False),
     ],
-    ids=["nothing", "statistics", "statistics after a crash", "a row", "a row in a subtransaction"],
+    ids=["nothing", "statistics", "statistics after a crash", "a truncation by VACUUM", "a row", "a row in a subtransaction"],
 )
 def test_a_former_primary_becomes_a_standby_unless_it_has_data_of_its_own(moving, guard, signum, statements, is_recovered):
+    moving.primary.query("CREATE TABLE emptied AS SELECT generate_series(1, 1000); DELETE FROM emptied")
+    moving.await_replay()
     balancer = guard(auto_recovery="on", auto_recovery_lossless="on", **recovery(moving))
     replace_primary(moving, balancer, signum)
     ctl(balancer, "maintenance", "on")
@@ -108,6 +111,27 @@ def test_a_former_primary_becomes_a_standby_unless_it_has_data_of_its_own(moving
     ctl(balancer, "maintenance", "off")
     assert ("is a standby of" if is_recovered else "has commits that the primary lacks") in await_outcome(balancer, "recovery")
     await_condition(lambda: moving.primary.query("TABLE written") == [(1 if is_recovered else -1,)])
+
+
+@pytest.mark.parametrize("hidden_by, refusal", [("PREPARE", "has commits"), ("damaged WAL", "commits are not known")])
+def test_a_former_primary_is_spared_for_a_row_without_a_readable_commit(moving, guard, hidden_by, refusal):
+    old = moving.primary
+    balancer = guard(auto_recovery="on", auto_recovery_lossless="on", **recovery(moving))
+    replace_primary(moving, balancer)
+    ctl(balancer, "maintenance", "on")
+    old.set(max_prepared_transactions=1)
+    old.start()
+    if hidden_by == "PREPARE":
+        old.query("BEGIN; INSERT INTO written VALUES (-1); PREPARE TRANSACTION 'order'")
+    else:
+        [(name, offset)] = old.query("SELECT * FROM pg_walfile_name_offset(pg_current_wal_insert_lsn())")
+        old.query("INSERT INTO written SELECT generate_series(1, 1000)")
+        old.query("CHECKPOINT")
+        with open(old.data / "pg_wal" / name, "r+b") as wal:
+            wal.seek(offset + 1000)
+            wal.write(bytes(100))
+    ctl(balancer, "maintenance", "off")
+    assert refusal in await_outcome(balancer, "recovery")
 
 
 @pytest.mark.parametrize("failover", [False, True], ids=["first timeline", "after a failover"])
