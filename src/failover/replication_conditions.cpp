@@ -194,8 +194,8 @@ std::string omits_primary(const CheckedNode &subject) {
         !commits_wait_after_switchover(subject).empty()) {
         return {};
     }
-    return fmt::format("after a promotion of this node, node {} could not confirm commits, so another standby's reboot "
-                       "could block them\ton every server, add \"{}\" to synchronous_standby_names",
+    return fmt::format("synchronous_standby_names omits node {}, so with this node as the primary, a standby's reboot "
+                       "can block commits\ton every server, add \"{}\" to synchronous_standby_names",
                        primary.backend().id, configured_name(primary));
 }
 

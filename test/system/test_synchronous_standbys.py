@@ -129,4 +129,4 @@ def test_a_list_of_only_the_standbys_is_reported_before_and_by_a_switchover(movi
     configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(switchover_via_sql="on")
     assert 'add "server0" to synchronous_standby_names' in balancer.command("check", "--online").stderr
-    assert "node 0 could not confirm commits" in balancer.command("ctl", "promote", "1", "--wait", "30").stdout
+    assert "synchronous_standby_names omits node 0" in balancer.command("ctl", "promote", "1", "--wait", "30").stdout
