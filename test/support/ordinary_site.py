@@ -283,7 +283,7 @@ class Site:
                 self.servers.prepare_new_version(server)
             case ["pg_upgradecluster", *_]:
                 self.servers.upgrade(server)
-            case ["pg_dropcluster", _, _, "&&", "install", "-d", *_]:
+            case ["pg_dropcluster", _, _, "&&", "runuser", "-u", "postgres", "--", "mkdir", *_]:
                 shutil.rmtree(server.directory / "data")
             case ["tar", *_]:
                 pass  # Here the configuration is in the data directory, so the recovery copies it.
