@@ -239,6 +239,8 @@ def test_a_standby_is_promoted_with_two_clicks(moving, guard, stack):
     assert b"E" not in [message.kind for message in client.receive_ready()]
     page.await_text("#outcome", "is the primary")
     page.await_text("#marks", "Failover to")
+    assert "Former primary" in page.await_text("#nodes", "bctl nodes recover 0")
+    page.await_text("#causes", "is a former primary")
 
 
 def test_the_banner_and_the_chart_show_problems_while_the_pool_has_room(start, open_page, stack):
