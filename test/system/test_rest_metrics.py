@@ -232,7 +232,7 @@ MOVED_ELSEWHERE = {
     'backend_role{role="standby"}', "backend_replication_lag_bytes", "backend_replication_lag_seconds", "watchdog_state",
     "watchdog_quorum", "watchdog_term", "watchdog_virtual_ip", "backend_refuses_logins", "failover_ready", "maintenance",
     "tls_clients", 'tls_handshakes_total{result="success"}', 'tls_handshakes_total{result="failure"}',
-    "clients_logging_in", "login_failures_total", "login_refusals_total", "failover_automatic",
+    "clients_logging_in", "login_failures_total", "login_refusals_total",
 }  # fmt: skip
 
 
