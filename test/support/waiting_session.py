@@ -30,6 +30,7 @@ class Scene:
         self.stack, self.directory, self.server, self.dbname = stack, directory, server, dbname
         self.proxy = stack.enter_context(closing(HoldingProxy(server.port)))
         self.proxies = [self.proxy]
+        self.settings: dict[str, Any] = {}  # for start_session()
         self.on_release: list[Callable[[], object]] = []
         self.takers: list[RawClient] = []  # see take_all_connections()
         self.time_limit = "query_timeout"  # the console's name for the limit of this wait
@@ -55,7 +56,7 @@ class Scene:
 
     def start_session(self, **parameters: str) -> RawClient:
         """Starts pgbalancer, and a session whose work_mem is 7MB."""
-        self.start()
+        self.start(**self.settings)
         self.client = self.connect(**parameters)
         await_catalog(self.client, "locked")
         if "work_mem" not in parameters:

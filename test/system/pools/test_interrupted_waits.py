@@ -173,9 +173,10 @@ def own_catalog_query(scene):
 
 def call_new_function(scene, *signs):
     """The end of a pin needs a probe, which must know the functions that other sessions create: one for each held answer."""
+    scene.settings = {"user_name0": "postgres", "user_query_timeout0": "1h"}  # a creator's timeout would end the session's wait
     client = scene.start_session()
     client.rows("SET work_mem = '5MB'; SELECT pg_advisory_lock(1)")
-    for sign, creator in zip(signs, neighbours(scene, len(signs), scene.dbname)):
+    for sign, creator in zip(signs, neighbours(scene, len(signs), scene.dbname, user="postgres")):
         call, definition = new_function()
         scene.proxy.hold(sign)
         creator.send(fe.query(definition))
@@ -351,12 +352,12 @@ def on_hand_over(scene):
         client.close()
 
 
-def neighbours(scene, count, dbname):
+def neighbours(scene, count, dbname, **parameters):
     """New clients of the session's worker."""
     home = scene.worker_of(scene.client)
     clients = []
     while len(found := scene.clients_at(home, clients)) < count:
-        clients += [scene.connect(dbname) for _ in range(count)]
+        clients += [scene.connect(dbname, **parameters) for _ in range(count)]
     return found[:count]
 
 
