@@ -2,6 +2,7 @@
 
 #include "child/credentials.h"
 #include "common/files.h"
+#include "common/log.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
 
@@ -12,6 +13,7 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <string_view>
+#include <unistd.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -428,6 +430,32 @@ TlsConnectorRef TlsConnectors::to_host(const std::string &host) const {
         connector = make(plain_tls_, host, plain_, errors);
     }
     return connector;
+}
+
+TlsConnectorRef TlsConnectors::with_home_files(const TlsConnectorRef &configured) const {
+    const char *home = getenv("HOME");
+    if (!configured || home == nullptr) {
+        return configured;
+    }
+    ServerTls how = configured->parameters();
+    for (const auto &[path, name] : {std::pair{&how.ca_cert, "root.crt"},
+                                     {&how.crl_file, "root.crl"},
+                                     {&how.cert, "postgresql.crt"},
+                                     {&how.key, "postgresql.key"}}) {
+        if (const auto file = fmt::format("{}/.postgresql/{}", home, name);
+            path->empty() && access(file.c_str(), F_OK) == 0) {
+            *path = file;
+        }
+    }
+    if (how == configured->parameters()) {
+        return configured;
+    }
+    std::vector<std::string> errors;
+    const TlsConnectorRef made = make(how, configured->host(), nullptr, errors);
+    for (const std::string &error : errors) {
+        log_at(LogLevel::warning, "{}", error);
+    }
+    return made || !configured->may_fall_back() ? made : configured; // libpq would then connect without TLS
 }
 
 } // namespace pgbalancer

@@ -79,6 +79,7 @@ class TlsConnector {
     static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                   std::vector<std::string> &errors, bool checks_key_mode = true);
 
+    const ServerTls &parameters() const { return how_; }
     SslMode mode() const { return how_.mode; }
     SSL_CTX *context() const { return context_.get(); }
     const std::string &host() const { return host_; }
@@ -110,6 +111,8 @@ class TlsConnectors {
     // Likewise for a plain server, to which the general backend_ssl* parameters apply. The first call for a host after
     // load() reads the files.
     TlsConnectorRef to_host(const std::string &host) const;
+    // Adds the files in ~/.postgresql that libpq would use where `configured` names none. Reads them at each call.
+    TlsConnectorRef with_home_files(const TlsConnectorRef &configured) const;
     // Changes when load() finds other TLS parameters for the plain servers.
     uint32_t plain_version() const { return plain_version_; }
 

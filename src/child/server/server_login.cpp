@@ -246,7 +246,7 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
     }
     opening_ = make_opening(std::move(startup_packet));
     opening_->protocol = history.protocol(worker_.now_ms());
-    opening_->connector = connector();
+    opening_->connector = has_owner() ? worker_.connectors().with_home_files(connector()) : connector();
     opening_->host = opening_->connector != nullptr ? opening_->connector->host() : node.hostname.view();
     opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
     opening_->addresses = std::move(addresses);

@@ -1,12 +1,16 @@
 """TLS towards servers: each sslmode and the check of certificates, for all of pgbalancer's connections."""
 
+import re
+import shutil
 import threading
 
 import psycopg
 import pytest
 
+from support import frontend as fe
 from support.authority import Authority
 from support.balancer import PgBalancer
+from support.raw_client import RawClient
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -87,6 +91,27 @@ def test_pgbalancer_presents_its_certificate_and_keeps_it_after_a_bad_reload(mak
     assert "app.key: could not load the private key" in balancer.command("check").stderr
     assert balancer.command("reload").returncode != 0
     assert balancer.query("SELECT 1", user="app", dbname="template1") == [(1,)]  # with what was loaded before
+
+
+@pytest.mark.parametrize("trusts_server", [True, False])
+def test_auth_query_uses_the_certificates_in_the_home_directory(make, server, tmp_path, trusts_server):
+    server.let_in("hostssl")
+    files = tmp_path / ".postgresql"
+    files.mkdir()
+    balancer = make(backend_sslmode="require", environment={"HOME": str(tmp_path)}, secrets=[], client_auth_method="password",
+                    connect_timeout="1s", auth_user="postgres",
+                    auth_query="SELECT $1::text, client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+    certificate, key = server.authority.sign("postgres")
+    shutil.copy(key, files / "postgresql.key")
+    shutil.copy(certificate, files / "postgresql.crt")
+    shutil.copy((server.authority if trusts_server else Authority(server.directory, "foreign")).certificate, files / "root.crt")
+    with RawClient(balancer) as client:
+        client.send(fe.startup({"user": "app", "database": "postgres"}), fe.password("/CN=postgres"))
+        if trusts_server:
+            client.receive_ready()
+        else:
+            assert client.receive_to_end()[-1].kind == b"E"
+            assert re.search("auth_query.*certificate verify failed", balancer.log_text())
 
 
 def test_large_transfers_arrive_whole_in_both_directions(make, server):
