@@ -230,6 +230,10 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case 'I': // EmptyQueryResponse
         return accept(end_statement({})) && for_client;
     case 'G':
+        if (is_submitted(next_purpose())) {
+            protocol_violation("COPY FROM STDIN in one of pgbalancer's own queries");
+            return false;
+        }
         if (begin_copy_in() && session_ != nullptr) {
             session_->on_server_needs_input();
         }

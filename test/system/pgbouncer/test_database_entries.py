@@ -368,3 +368,10 @@ def test_a_refused_replication_login_gets_the_servers_error(make_bouncer, cluste
             target.connect(dbname=dbname, user="app", replication=kind)
         errors.append(str(refused.value).partition("FATAL:")[2])
     assert errors[0] == errors[1] != ""
+
+
+def test_a_check_query_that_awaits_copy_data_does_not_block_its_connection(make_bouncer):
+    bouncer = make_bouncer("* = $server", pool_mode="transaction", default_pool_size=1, query_wait_timeout=2, workers=1,
+                           server_check_delay=0, server_check_query="CREATE TEMP TABLE t (n int); COPY t FROM STDIN")
+    for _ in range(2):
+        assert bouncer.query("SELECT 1", dbname="postgres") == [(1,)]
