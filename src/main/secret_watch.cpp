@@ -24,8 +24,7 @@ constexpr size_t kMaxPauseTicks = 4;     // servers log each refused password, a
 constexpr size_t kMaxTriedPasswords = 8; // the bits of an exit code
 constexpr std::chrono::seconds kTriedLoginTimeout{2};
 
-// Returns a bit for each login whose password the server refuses. With `needs_answer`, also for those that it cannot
-// check.
+// Returns a bit for each password that the server refuses. With `needs_answer`, an unchecked password counts too.
 int refused_passwords(const BackendConfig &server, const std::vector<ServerLogin> &logins, bool needs_answer) {
     clear_libpq_environment();
     int refused = 0;

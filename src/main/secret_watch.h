@@ -34,7 +34,7 @@ class SecretWatch {
     bool reap(pid_t pid, int wait_status);
 
     bool rejects_change() const { return !problem_.empty(); }
-    // Whether pool_passwd has a user whose password the primary does not refuse. Call it each tick until it is true.
+    // Whether pool_passwd has a password that the primary does not refuse. Call it each tick until it is true.
     bool has_working_user(const BackendConfig &primary);
 
   private:

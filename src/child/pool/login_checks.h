@@ -24,7 +24,7 @@ class LoginChecks {
     // Decides whether a new client is admitted. `leases` is true if its login needs a server connection anyway.
     Admission admit(Borrower &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
-    // For a client whose login waits for a free connection. If the client is an administrator, a login check takes the
+    // For a login that waits for a free connection. If the client is an administrator, a login check takes the
     // place of that connection, and this returns the parameters that the check got. Otherwise, and until then, null.
     ParameterSetRef admit_administrator(Borrower &waiter, std::string_view user);
     // Called when a session comes from another worker, which has admitted it by its own checks.
@@ -65,7 +65,7 @@ class LoginChecks {
     Worker &worker_;
     Slots &slots_;
     Places &places_;
-    std::vector<Subpool *> checking_; // the subpools whose check is in progress
+    std::vector<Subpool *> checking_; // the subpools with a check in progress
     std::vector<SessionId> waiting_;
     bool has_ended_check_ = false;
 };

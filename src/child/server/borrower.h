@@ -83,7 +83,7 @@ class Borrower : public Endpoint {
     int64_t waiting_since_ms() const { return waiting_since_ms_; }
     // Whether the session survives the loss of its server. A session that is not pinned loses at most a transaction.
     bool outlives_server() const { return phase_ == Phase::ready && pins_ == kNotPinned; }
-    // From now on the session stays in this worker, whose connection has its advisory locks.
+    // From now on the session stays in this worker, because a connection here has its advisory locks.
     void note_lent_locks() { has_lent_locks_ = true; }
 
     // -- For the pools.

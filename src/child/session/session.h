@@ -46,7 +46,7 @@ struct LeaseMemory final : ServerConnection::Attachment {
     StatementMeter meter;
     StatementLog log;
     ChangedTables changed_tables;
-    std::vector<uint32_t> saved_sequences; // whose values were last saved here, with `saving_batch`
+    std::vector<uint32_t> saved_sequences; // the sequences that `saving_batch` reads
     std::vector<OwnRequest::Statement> saving_batch;
     DeferredTransaction transaction_before; // the first message of the InputCopy; a retry sends its BEGIN again
 };
@@ -196,7 +196,7 @@ class Session final : public Portable, public Borrower {
     int wanted_node() const override;
     size_t buffered_bytes() const override { return buffer.size(); }
     bool will_read_sequences() const override { return sequences.will_be_read(*this); }
-    const ParameterSetRef &required_startup() const override { return required_startup_settings(*this); }
+    const ParameterSetRef &required_startup() const override;
     void on_lease(ServerConnection &server) override;
     void on_lease_failed(std::string_view report_body) override;
     void retry_wait() override;

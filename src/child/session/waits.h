@@ -45,7 +45,7 @@ struct WaitRules {
         statement, // query_timeout
         none,      // only the limits of the phase, or of the running statement
     };
-    // When the client is found to have disconnected. `later` spares a ready session whose client only sends no more.
+    // When the client is found to have disconnected. `later` spares a ready session with a half-closed socket.
     enum class Disconnect : uint8_t { at_once, later, never };
 
     Cancel cancel;

@@ -93,9 +93,8 @@ BatchRest rest_of_batch(std::string_view data, size_t pos) {
 
 } // namespace
 
-// Returns the startup settings that a server connection needs to serve this session; empty if any connection will do.
-const ParameterSetRef &required_startup_settings(const Session &session) {
-    return session.settings.requires_startup_settings() ? session.settings.at_start() : session.worker.no_settings();
+const ParameterSetRef &Session::required_startup() const {
+    return settings.requires_startup_settings() ? settings.at_start() : worker.no_settings();
 }
 
 void require_startup_settings(Session &session) {

@@ -79,7 +79,6 @@ enum class ResetCheck : uint8_t {
     wait,   // wait for the running statement to end, or for more of the batch
     refuse, // the connection was opened with other settings, and cannot be exchanged now
 };
-const ParameterSetRef &required_startup_settings(const Session &session);
 void require_startup_settings(Session &session);
 bool server_has_startup_settings(const Session &session);
 bool awaits_startup_values(const Session &session);

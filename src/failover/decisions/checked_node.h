@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// The node whose conditions are checked, with access to its answers and to the other nodes.
+// The node that is being checked, with access to its answers and to the other nodes.
 class CheckedNode {
   public:
     CheckedNode(const ClusterAnswers &asked, int index) : cluster(asked), node(index) {}

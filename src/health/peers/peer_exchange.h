@@ -34,7 +34,7 @@ struct PeerNews {
     std::vector<std::string> cancel_keys = {};
     // By Database::qualified_name(), or "" for all databases: whether the DDL's code can leave session state.
     std::map<std::string, bool> ddl = {};
-    // The databases whose connections are to be closed: the name at the server, by qualified name.
+    // Connections to these databases are to be closed. Maps the qualified name to the name at the server.
     std::map<std::string, std::string> releases = {};
 
     void add_ddl(std::string_view database, bool brings_state);

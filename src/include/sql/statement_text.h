@@ -101,7 +101,7 @@ struct ConsoleToken {
     char kind; // 'w' for a word, even in double quotes; else its first character: ' = or ;
     std::string text;
 };
-// Splits a command of the admin console, whose words may contain punctuation. Returns nullopt if a quote has no end.
+// Splits a command of the admin console. Its words may contain punctuation. Returns nullopt if a quote has no end.
 std::optional<std::vector<ConsoleToken>> console_tokens(std::string_view text);
 
 // -- Searches that include literals and comments, because EXECUTE and other languages keep their SQL in literals.

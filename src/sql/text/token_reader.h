@@ -1,7 +1,7 @@
 // token_reader.h: a cursor that reads a text's tokens one at a time, by the rules of token_scanner.h.
 //
 // next() reads as PostgreSQL does. next_tolerant() and seek() also read inside literals and comments. They are for
-// texts whose quoting is not known: dynamic SQL, other languages, and a part of a streamed text. To look ahead, copy
+// texts with unknown quoting: dynamic SQL, other languages, and a part of a streamed text. To look ahead, copy
 // the reader. Tokens point into the text. Pure.
 #pragma once
 

@@ -43,7 +43,7 @@ FOLLOWED: set[str] = set()
 
 INIT = BLOCKS["The first query"][2]
 CONF = "/etc/pgbalancer/pgbalancer.conf"
-LOGGED_IN = "HOME=/root/logged_in"  # keeps a saved login away from the pages' commands, which need none
+LOGGED_IN = "HOME=$HOME/logged_in"  # keeps a saved login away from the pages' commands, which need none
 ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13"}
 ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15"}
 PASSWORDS = {"postgres": "top secret", "app": "app-secret", "replicator": "copy"}
