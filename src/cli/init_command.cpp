@@ -6,11 +6,11 @@
 #include "cli/setup/cluster_search.h"
 #include "cli/setup/config_files.h"
 #include "cli/setup/failover_settings.h"
+#include "cli/setup/init_options.h"
 #include "cli/setup/roles.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/network.h"
-#include "common/options.h"
 #include "common/password_prompt.h"
 #include "common/passwords.h"
 #include "common/result.h"
@@ -31,7 +31,6 @@
 #include <filesystem>
 #include <fmt/format.h>
 #include <map>
-#include <span>
 #include <string>
 #include <unistd.h>
 #include <utility>
@@ -43,87 +42,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr const char *kInitHelp =
-    R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
-
-Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
-configuration. It then checks the requirements of failover, switchover, recovery and restart, starts pgbalancer, and
-lists what you still have to do. You can run the command again: it keeps what is already correct.
-
-The command turns automatic failover on, unless another tool manages the cluster. At a terminal, it asks first.
-
-CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
-stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
-or a prompt.
-
-At a provider, give the provider's connection string with all host names. Its user need not be a superuser. That user's
-password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
-
-  --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
-  --yes             turn automatic failover on without asking
-  --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
-  --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
-  --no-start        do not start pgbalancer
-  --directory=DIR   keep configuration, state and log in DIR, to run a second pgbalancer or to run without root
-  --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
-)";
-
-constexpr size_t kMaxRoleLength = 50; // leaves room for the suffix "_admin"
 constexpr size_t kMaxInitFileBytes = 1 << 18;
-
-struct InitOptions {
-    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
-    std::string directory;
-    std::string role = "pgbalancer";
-    std::string listen; // empty = leave listen_addresses as it is
-    bool no_failover = false;
-    bool yes = false;
-    bool print_sql = false;
-    bool start = true;
-    bool help = false;
-};
-
-bool is_valid_role_name(const std::string &name) {
-    return !name.empty() && name.size() <= kMaxRoleLength && std::ranges::all_of(name, [](char c) {
-        return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_';
-    });
-}
-
-// Treats a plain word as a server name, unlike psql, which takes it for a database name.
-std::string as_conninfo(const std::string &word) {
-    const bool is_conninfo = word.find('=') != std::string::npos || word.find("://") != std::string::npos;
-    return is_conninfo ? word : "postgresql://" + word;
-}
-
-Result<InitOptions> parse_init(std::span<const std::string> words) {
-    InitOptions options;
-    const OptionSpec specs[] = {
-        {"directory", 0, OptionValue::required, store_value(options.directory)},
-        {"role", 0, OptionValue::required, store_value(options.role)},
-        {"listen", 0, OptionValue::required, store_value(options.listen)},
-        {"no-failover", 0, OptionValue::none, store_constant(options.no_failover, true)},
-        {"yes", 0, OptionValue::none, store_constant(options.yes, true)},
-        {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
-        {"no-start", 0, OptionValue::none, store_constant(options.start, false)},
-        {"help", 'h', OptionValue::none, store_constant(options.help, true), true},
-    };
-    const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
-        if (word.starts_with('-')) {
-            return make_error("unknown option {}", word.substr(0, word.find('=')));
-        }
-        if (!options.conninfo.empty()) {
-            return Error{
-                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2"};
-        }
-        options.conninfo = as_conninfo(word);
-        return Ok{};
-    });
-    if (read && !options.help && !is_valid_role_name(options.role)) {
-        return make_error("--role must consist of lower-case letters, digits and _; the maximum length is {}",
-                          kMaxRoleLength);
-    }
-    return read ? Result<InitOptions>(options) : read.error();
-}
 
 // Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
 // none, so the user needs no superuser login of their own. A setup without failover has only the other role.

@@ -3,7 +3,8 @@
 // Changing servers takes long and may block, so each operation runs in its own process (src/failover), one at a time.
 // This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
 // node state, holds and history. failover_policy decides whether a failover is due, and hold_policy what is held.
-// operation_holds.cpp has the holds, the agreed promotion and canceling. Supervisor only.
+// operation_holds.cpp has the holds, the agreed promotion and canceling. agreed_operations.cpp has the watchdog's part.
+// Supervisor only.
 //
 // While an operation runs, its process holds a lock on work_dir. If the process outlives its supervisor, it brings the
 // cluster to a defined state by itself, and the next supervisor can run no operation until then.

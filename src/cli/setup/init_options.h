@@ -1,0 +1,50 @@
+// init_options.h: the command line of `pgbalancer init`.
+#pragma once
+
+#include "common/result.h"
+
+#include <span>
+#include <string>
+
+namespace pgbalancer {
+
+inline constexpr const char *kInitHelp =
+    R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
+
+Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
+configuration. It then checks the requirements of failover, switchover, recovery and restart, starts pgbalancer, and
+lists what you still have to do. You can run the command again: it keeps what is already correct.
+
+The command turns automatic failover on, unless another tool manages the cluster. At a terminal, it asks first.
+
+CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
+stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
+or a prompt.
+
+At a provider, give the provider's connection string with all host names. Its user need not be a superuser. That user's
+password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
+
+  --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
+  --yes             turn automatic failover on without asking
+  --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
+  --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
+  --no-start        do not start pgbalancer
+  --directory=DIR   keep configuration, state and log in DIR, to run a second pgbalancer or to run without root
+  --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
+)";
+
+struct InitOptions {
+    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
+    std::string directory;
+    std::string role = "pgbalancer";
+    std::string listen; // empty = leave listen_addresses as it is
+    bool no_failover = false;
+    bool yes = false;
+    bool print_sql = false;
+    bool start = true;
+    bool help = false;
+};
+
+Result<InitOptions> parse_init(std::span<const std::string> words);
+
+} // namespace pgbalancer

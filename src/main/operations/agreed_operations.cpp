@@ -1,0 +1,153 @@
+// agreed_operations.cpp: operations in a group of pgbalancers. The leader starts them, every pgbalancer applies their
+// holds, and the current leader completes an agreed promotion.
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/text.h"
+#include "main/operations/cluster_operations.h"
+#include "main/operations/operation_policy.h"
+#include "main/requests/watchdog_client.h"
+#include "shm/names.h"
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr std::chrono::nanoseconds kProgressInterval = 2s;
+
+bool is_over(const AgreedOperation &operation, OperationKind kind) {
+    return operation.published.kind == kind && operation.published.state != OperationState::running;
+}
+
+} // namespace
+
+bool ClusterOperations::decides() const { return watchdog_ == nullptr || watchdog_->leads(); }
+
+// ---- Proposing the operation's state ----
+
+// Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
+void ClusterOperations::update_record(bool at_once) {
+    const auto now = monotonic_now();
+    if (at_once || now - record_updated_at_ >= kProgressInterval) {
+        record_updated_at_ = now;
+        record_.published = operation_;
+    }
+}
+
+// ---- On a follower ----
+
+// A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
+NextCheck ClusterOperations::check_as_follower() {
+    leads_since_ = 0ns;
+    rejoin_ = {};
+    restart_ends_at_.reset();
+    (void)failover_due();
+    return std::nullopt;
+}
+
+void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
+    const bool ours = operation_.id == agreed.published.id && (link_ != nullptr || operation_.ended_us != 0);
+    const OperationTakeover takeover =
+        decide_operation_takeover(agreed, {.leads = leads,
+                                           .self = watchdog_->self(),
+                                           .primary = shared_.primary_node(),
+                                           .has_process = ours && !pending_start_ && !stopped_});
+    const AgreedOperation before = std::exchange(record_, agreed);
+    if (takeover.step == TakeoverStep::keep) {
+        record_.published = operation_;
+    } else {
+        abandon_as_follower();
+    }
+    agreed_promotion_ = agreed.promised;
+    agreed_holds_ = session_holds(agreed);
+    apply_agreed(before);
+    unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
+    finish_takeover();
+}
+
+void ClusterOperations::finish_takeover() {
+    if (!unfinished_) {
+        return;
+    }
+    const OperationTakeover takeover = decide_operation_takeover(
+        record_, {.leads = true, .self = watchdog_->self(), .primary = shared_.primary_node()});
+    const bool start_again = takeover.step == TakeoverStep::start_again;
+    if (start_again && (pid_ != 0 || stopped_)) {
+        return; // retried when the old operation's process ends; during a shutdown, left to the next leader
+    }
+    unfinished_ = false;
+    operation_ = record_.published;
+    if (!start_again) {
+        finish(OperationState::failed, takeover.why);
+        return;
+    }
+    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, takeover.why);
+    operation_.old_primary = shared_.primary_node();
+    operation_.percent = 0;
+    operation_.phase.set(shortened(takeover.why, operation_.phase.kMaxBytes));
+    shared_.publish_operation(operation_);
+    record_.published = operation_;
+    record_.peer = watchdog_->self();
+    record_.attempt++;
+    pending_start_ = Options{.force = true, .given_up_us = record_.given_up_us};
+}
+
+// Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
+void ClusterOperations::abandon_as_follower() {
+    if (std::exchange(pending_start_, std::nullopt)) {
+        log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
+    }
+    if (link_) {
+        log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
+               name_of(operation_.kind));
+        abandon();
+    }
+    abandoned_ = pid_ != 0;
+    canceled_.reset();
+    held_since_ = 0ns;
+    promotion_ = -1;
+    promotion_timer_.disarm();
+}
+
+void ClusterOperations::apply_agreed(const AgreedOperation &before) {
+    const Operation &published = record_.published;
+    Operation known;
+    if (published.id != 0 && (!shared_.read_operation(published.id, known) || !(known == published))) {
+        shared_.publish_operation(published);
+    }
+    const bool same = before.published.id == published.id;
+    if (record_.promoted && !(same && before.promoted) && published.kind == OperationKind::restart && same) {
+        parts_.nodes.promote(published.node, published.old_primary); // the restarted primary accepts connections again
+    }
+    if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
+        published.state == OperationState::succeeded) {
+        parts_.nodes.recovered(published.node);
+    }
+    const bool restarts = drains_standby(record_);
+    if (drains_standby(before) && !(same && restarts)) {
+        parts_.nodes.end_restart(before.published.node, same && published.state == OperationState::succeeded);
+    }
+    if (restarts) {
+        parts_.nodes.begin_restart(published.node);
+    }
+    apply_holds();
+}
+
+// ---- On the leader ----
+
+void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
+    const bool ours = agreed.peer == watchdog_->self() && agreed.attempt == record_.attempt;
+    if (pending_start_ && agreed.published.id == operation_.id && ours) {
+        const Options options = *std::exchange(pending_start_, std::nullopt);
+        if (Status started = start(options); !started) {
+            finish(OperationState::failed, started.error().message);
+        }
+    }
+    agreed_promotion_ = agreed.promised;
+    check_promotion();
+    agreed_holds_ = session_holds(agreed);
+    apply_holds();
+}
+
+} // namespace pgbalancer
