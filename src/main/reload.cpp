@@ -251,6 +251,7 @@ void Supervisor::check_secrets(const BackendConfig *primary) {
     }
     shared_.supervision().rejects_secret =
         config_.reload_changed_secrets && (secrets_.rejects_change() || !unusable_.empty());
+    shared_.supervision().has_refused_user = config_.reload_changed_secrets && secrets_.has_refused_user();
 }
 
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.

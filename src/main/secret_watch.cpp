@@ -20,7 +20,8 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kQuietTicks = 2;
-constexpr size_t kMaxPauseTicks = 4;     // servers log each refused password, and some count them
+constexpr size_t kMaxPauseTicks = 4; // servers log each refused password, and some count them
+constexpr size_t kServingPauseTicks = 60;
 constexpr size_t kMaxTriedPasswords = 8; // the bits of an exit code
 constexpr std::chrono::seconds kTriedLoginTimeout{2};
 
@@ -208,6 +209,9 @@ std::optional<ConfigLoad> SecretWatch::tick(const BackendConfig *primary) {
     }
     if (seen_ == applied_) {
         problem_.clear();
+        if (tries_users_ && primary != nullptr) {
+            try_users(*primary);
+        }
     }
     if (seen_ == applied_ || quiet_ticks_ < kQuietTicks) {
         return std::nullopt;
@@ -235,18 +239,30 @@ std::optional<ConfigLoad> SecretWatch::tick(const BackendConfig *primary) {
     return load;
 }
 
-bool SecretWatch::has_working_user(const BackendConfig &primary) {
+bool SecretWatch::has_working_user() {
+    tries_users_ = !has_working_user_ || has_refused_user();
+    return config_.reload_changed_secrets ? has_working_user_ : !listed_logins(config_).empty();
+}
+
+void SecretWatch::try_users(const BackendConfig &primary) {
     const std::vector<ServerLogin> logins = listed_logins(config_);
-    if (!config_.reload_changed_secrets || logins.empty() || logins.size() > kMaxTriedPasswords ||
-        std::ranges::any_of(logins, [](const ServerLogin &login) { return login.password.empty(); })) {
-        return !logins.empty();
+    std::vector<ServerLogin> tried;
+    std::ranges::copy_if(logins, std::back_inserter(tried), [](const auto &login) { return !login.password.empty(); });
+    const auto refused = tried.empty() ? std::optional(0U) : try_passwords(primary, tried);
+    if (!refused) {
+        return;
     }
-    const auto refused = seen_ == applied_ ? try_passwords(primary, logins) : std::nullopt;
-    const bool works = refused && std::popcount(*refused) < std::ssize(logins);
-    if (refused && !works && !std::exchange(has_warned_of_users_, true)) {
-        log_at(LogLevel::warning, "{}: the primary refuses the password of every user", config_.pool_passwd);
+    std::string names;
+    for (size_t i = 0; i < std::min(tried.size(), kMaxTriedPasswords); i++) {
+        names += (*refused >> i & 1U) != 0 ? fmt::format("{}\"{}\"", names.empty() ? "" : ", ", tried[i].user) : "";
     }
-    return works;
+    if (std::exchange(refused_users_, names) != names && !names.empty()) {
+        log_at(LogLevel::warning, "{}: the primary refuses the password of {}", config_.pool_passwd, names);
+    }
+    // One user is enough: the line of a dropped role must not keep every new instance out of service.
+    has_working_user_ = std::popcount(*refused) < std::ssize(logins);
+    tries_users_ = has_refused_user();
+    pause_ticks_ = has_working_user_ ? kServingPauseTicks : pause_ticks_;
 }
 
 // Returns the result of refused_passwords() once, after the child has ended. Starts the child if necessary.
@@ -256,11 +272,11 @@ std::optional<unsigned> SecretWatch::try_passwords(const BackendConfig &server,
         pause_ticks_--;
     } else if (child_ == 0 && !refused_) {
         pause_ticks_ = std::min(tries_++, kMaxPauseTicks);
-        const Result<pid_t> pid =
-            fork_child(title_, {.role = "password test",
-                                .keep = {},
-                                .body = [&] { return refused_passwords(server, logins, rejects_change()); },
-                                .leftover_files = {}});
+        const Result<pid_t> pid = fork_child(
+            title_, {.role = "password test",
+                     .keep = {},
+                     .body = [&] { return refused_passwords(server, logins, rejects_change() || has_refused_user()); },
+                     .leftover_files = {}});
         child_ = pid ? *pid : 0;
         is_child_outdated_ = false;
     }

@@ -35,7 +35,9 @@ class SecretWatch {
 
     bool rejects_change() const { return !problem_.empty(); }
     // Whether pool_passwd has a password that the primary does not refuse. Call it each tick until it is true.
-    bool has_working_user(const BackendConfig &primary);
+    bool has_working_user();
+    // Whether that test has found a refused password. tick() repeats the test until none is left.
+    bool has_refused_user() const { return !refused_users_.empty(); }
 
   private:
     struct FileVersion {
@@ -58,6 +60,7 @@ class SecretWatch {
     std::vector<ServerLogin> changed_users() const;
     std::optional<Versions> usable_versions(const BackendConfig *server);
     std::optional<unsigned> try_passwords(const BackendConfig &server, const std::vector<ServerLogin> &logins);
+    void try_users(const BackendConfig &primary);
     void reject(const std::string &problem);
 
     ProcessTitle &title_;
@@ -74,7 +77,9 @@ class SecretWatch {
     pid_t child_ = 0;
     bool is_child_outdated_ = false;  // the files have changed since the fork
     std::optional<unsigned> refused_; // the child's result, until try_passwords() returns it
-    bool has_warned_of_users_ = false;
+    bool tries_users_ = false;
+    bool has_working_user_ = false;
+    std::string refused_users_; // the names, for the log
 };
 
 } // namespace pgbalancer

@@ -262,7 +262,7 @@ bool Supervisor::admits_clients(const BackendConfig &primary) {
            (config_.enable_pool_hba
                 ? (config_.auth_user.empty() && config_.pool_passwd.empty()) || has_external_auth(config_)
                 : !asks_passwords) ||
-           secrets_.has_working_user(primary);
+           secrets_.has_working_user();
 }
 
 void Supervisor::publish_unresponsive() {

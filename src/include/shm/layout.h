@@ -497,6 +497,7 @@ struct SupervisionShm {
     SeqlockShm<FixedText<128>> silent_children;   // names of children that do not respond; empty if all do
     std::atomic<bool> health_unavailable{false};  // the health process does not respond, or is being replaced
     std::atomic<bool> rejects_secret{false};      // reload_changed_secrets has found a file that cannot be used
+    std::atomic<bool> has_refused_user{false};    // see SecretWatch
     std::atomic<int64_t> served_monotonic_us{0};  // when a primary was last there; 0 until clients could log in once
     // A smart shutdown disconnects the clients between these monotonic times. Until it is requested, both are 0.
     std::atomic<int64_t> dismissal_begin_ms{0};

@@ -51,6 +51,9 @@ std::vector<std::string> own_problems(const SharedState &shared) {
     if (supervision.rejects_secret.load(std::memory_order_relaxed)) {
         problems.emplace_back("a changed certificate or password file cannot be used; see the log");
     }
+    if (supervision.has_refused_user.load(std::memory_order_relaxed)) {
+        problems.emplace_back("the primary refuses a password in pool_passwd; see the log");
+    }
     if (const std::string error = shared.storage_error(); !error.empty()) {
         problems.push_back(fmt::format("the state cannot be stored in work_dir: {}", error));
     }

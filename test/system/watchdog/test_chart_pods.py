@@ -79,6 +79,17 @@ def test_only_a_pod_that_can_serve_becomes_ready(start):
     assert all(admits(ready(pod)) for pod in useless[:2])
 
 
+@pytest.mark.parametrize("second_user", ["", "\nother:TEXTother-secret"], ids=["alone", "beside_a_working_user"])
+def test_a_new_pod_reports_a_wrong_password_until_it_is_corrected(start, second_user):
+    pod = start(secret={"users": "app:TEXTwrong" + second_user}, nodes=1)
+    api = RestClient(pod.rest_port)
+    await_condition(lambda: "refuses a password" in api.get("/api/v1/health").json["reason"], 10, "the health names the fault")
+    assert 'refuses the password of "app"\n' in pod.log_text()
+    await_condition(lambda: pod.passes("readinessProbe") == bool(second_user))
+    pod.mount(users=SECRET["users"] + second_user)
+    await_condition(lambda: api.get("/api/v1/health").json["status"] == "ok" and admits(ready(pod)), 15, "the fault is over")
+
+
 def test_a_pod_is_ready_as_long_as_its_clients_can_wait(start, primary, stack):
     patient, hasty = map(ready, [start(nodes=1), start(nodes=1, failover_hold_timeout=2)])
     primary.stop()
