@@ -255,9 +255,14 @@ std::string for_instances(const AdviceFacts &facts) {
     return facts.other_pools.empty() ? "" : fmt::format(" for {} pgbalancers", facts.other_pools.size() + 1);
 }
 
+// Instances that find each other through the database are usually pods. A rollout starts one more before it stops any.
+bool expects_rollouts(const AdviceFacts &facts) {
+    return facts.config.peers_via_database && !facts.other_pools.empty();
+}
+
 // The pooled connections that this instance may have: an equal share, or less if the others take more.
 int room_for_pools(const AdviceFacts &facts) {
-    const int share = pool_share(facts.max_connections, facts.other_pools.size());
+    const int share = pool_share(facts.max_connections, facts.other_pools.size() + (expects_rollouts(facts) ? 1 : 0));
     int64_t room = share;
     for (const int64_t capacity : facts.other_pools) {
         room += share - capacity;
@@ -282,9 +287,10 @@ Advice advise_pool_size(const AdviceFacts &facts, const std::string &database, c
                                  static_cast<double>(pool.times.waited_ms) / 1000, pool.times.executed_ms() / 1000,
                                  limit.parameter, before);
     if (value <= before) {
-        advice.change = fmt::format("max_connections = {}{} leaves no room for a larger pool. Speed up the first "
-                                    "statements of \"bctl top\", or raise max_connections.",
-                                    max_connections, for_instances(facts));
+        advice.change =
+            fmt::format("max_connections = {}{}{} leaves no room for a larger pool. Speed up the first "
+                        "statements of \"bctl top\", or raise max_connections.",
+                        max_connections, for_instances(facts), expects_rollouts(facts) ? " and a rollout" : "");
         return advice;
     }
     advice.change = fmt::format("Raise {} to {}{}.", limit.parameter, value,

@@ -34,14 +34,15 @@ def test_log_check_and_advice_count_the_pools_of_all_instances(make_balancer):
     assert of_small["command"] is None and "at most 91 pooled" in of_small["change"]
 
 
-def test_no_larger_pool_is_advised_if_the_others_take_the_room(make_balancer):
-    make_balancer(max_pool=91)
-    small = make_balancer(num_init_children=1, max_pool=1)
+@pytest.mark.parametrize("others_pool, peers, takers", [(91, "off", "2 pgbalancers"), (70, "on", "2 pgbalancers and a rollout")])
+def test_no_larger_pool_is_advised_if_the_others_take_the_room(make_balancer, others_pool, peers, takers):
+    make_balancer(max_pool=others_pool, peers_via_database=peers)
+    small = make_balancer(num_init_children=1, max_pool=1, peers_via_database=peers)
 
     def advice_after_load() -> list[dict]:
         with ThreadPoolExecutor(12) as threads:
             list(threads.map(lambda _: small.query("SELECT txid_current(), pg_sleep(0.03)", dbname="postgres"), range(24)))
-        return [one for one in Adviser(small, "postgres").advice("pool_size") if "for 2 pgbalancers leaves no room" in one["change"]]
+        return [one for one in Adviser(small, "postgres").advice("pool_size") if f"for {takers} leaves no room" in one["change"]]
 
     assert await_condition(advice_after_load, 30)[0]["command"] is None
 
