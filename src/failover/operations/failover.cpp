@@ -66,9 +66,9 @@ bool leads_elsewhere(const RunningOperation &op, int primary) {
 std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
     const int primary = op.lost_primary;
     NodeObservation seen;
-    const bool is_node =
-        primary >= 0 && op.snapshot(primary).status != NodeStatus::removed && op.shared.read_observation(primary, seen);
-    if (is_node && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary)) {
+    const bool is_node = primary >= 0 && op.snapshot(primary).status != NodeStatus::removed;
+    const bool is_checked = is_node && op.shared.read_observation(primary, seen) && seen.outcome != CheckOutcome::none;
+    if (is_checked && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary)) {
         return {};
     }
     std::vector<int> standbys;

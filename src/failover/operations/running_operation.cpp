@@ -312,11 +312,14 @@ Answers answers_of(const RunningOperation &op, const BackendConfig *server) {
     return {};
 }
 
+// After a start, the first check of a silent primary may last longer than startup_grace.
 int find_lost_primary(const OperationContext &context) {
     const int saved = context.shared->former_primary();
-    const bool is_down = saved >= 0 && saved < std::ssize(context.config.backends) &&
-                         current_snapshot(*context.shared, saved).status == NodeStatus::down;
-    return context.operation.old_primary < 0 && is_down ? saved : context.operation.old_primary;
+    if (context.operation.old_primary >= 0 || saved < 0 || saved >= std::ssize(context.config.backends)) {
+        return context.operation.old_primary;
+    }
+    const NodeStatus status = current_snapshot(*context.shared, saved).status;
+    return status == NodeStatus::down || status == NodeStatus::connecting ? saved : context.operation.old_primary;
 }
 
 } // namespace

@@ -161,11 +161,12 @@ def test_a_dead_primary_is_replaced_although_a_standby_streams_from_an_unknown_a
         assert await_outcome(balancer, "failover").startswith("succeeded")
 
 
-def test_a_primary_that_is_silent_since_the_start_is_stopped_first(moving, guard):
+@pytest.mark.parametrize("timeout", ["1s", "3s"], ids=["as its first check ends", "during its first check"])
+def test_a_primary_that_is_silent_since_the_start_is_stopped_first(moving, guard, timeout):
     silent = threading.Event()
     with forwarded(moving.primary.host, moving.primary.port, silent=silent) as (_, port):
         addresses = {"backend_port0": port, "backend_replication_port0": moving.primary.port}
-        balancer = guard(**addresses, failover_require_stop="on", demote_command="false", health_check_timeout="1s", startup_grace="1s")
+        balancer = guard(**addresses, failover_require_stop="on", demote_command="false", health_check_timeout=timeout, startup_grace="1s")
         restart([balancer], silent.set)
         assert "failover_require_stop is on, and demote_command" in await_outcome(balancer, "failover")
 
