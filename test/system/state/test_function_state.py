@@ -372,7 +372,7 @@ def test_the_setting_seed_is_its_callers(make_balancer, cluster, dbname, stateme
     with balancer.connect(dbname=dbname) as caller, balancer.connect(dbname=dbname) as other:
         await_catalog_facts(cluster, caller)
         caller.execute(statement, values)
-        assert [one["pinned_reason"] for one in leased_connections(balancer)] == ["unknown state"]
+        await_condition(lambda: [one["pinned_reason"] for one in leased_connections(balancer)] == ["unknown state"])
         assert other.execute("SELECT random()").fetchone() != first
         assert caller.execute("SELECT random()").fetchone() == first
 
@@ -384,7 +384,7 @@ def test_the_name_seed_is_found_in_a_bind_that_arrives_in_pieces(one_server, dbn
         client.send_split(batch, [batch.index(b"seed")], pause=0.05)
         client.receive_ready()
         client.rows("COMMIT")
-        assert [one["pinned_reason"] for one in leased_connections(one_server)] == ["unknown state"]
+        await_condition(lambda: [one["pinned_reason"] for one in leased_connections(one_server)] == ["unknown state"])
 
 
 def test_a_block_that_updates_a_column_named_seed_does_not_pin(one_server, cluster, dbname):
