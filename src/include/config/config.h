@@ -52,6 +52,8 @@ class NodeTags {
     bool noloadbalance() const { return is_true(kNoLoadBalance); }
     // The node should not be a synchronous standby.
     bool nosync() const { return is_true(kNoSync); }
+    // Among standbys with the same WAL, the one with the highest priority is promoted.
+    int failover_priority() const;
 
     // These tags must be true or false.
     static constexpr std::string_view kNoFailover = "nofailover", kNoLoadBalance = "noloadbalance", kNoSync = "nosync",
@@ -73,6 +75,9 @@ enum class IoUringMode : uint8_t { automatic, off };
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
 enum class LoadBalancePolicy : uint8_t { random, least_connections };
 enum class ReadYourWrites : uint8_t { off, session, table, global, strict };
+// The server that a session uses. With `primary`, single reads can still run on standbys.
+enum class SessionTarget : uint8_t { primary, standby, prefer_standby };
+enum class SynchronousMode : uint8_t { off, on, strict };
 // One entry of a redirect preference list.
 struct RedirectEntry {
     enum class Kind : uint8_t { primary, standby, node };
@@ -157,7 +162,8 @@ struct DatabaseConfig {
     std::string user;     // all clients share server connections of this user
     std::string password; // of `user`, in pool_passwd's format; empty = look in pool_passwd
     std::optional<PoolMode> pool_mode;
-    std::optional<ReadYourWrites> read_your_writes; // only strict
+    std::optional<ReadYourWrites> read_your_writes; // only strict or off
+    std::optional<SessionTarget> target;
     std::optional<SessionState> session_state;
     std::optional<int> pool_size;
     std::optional<int> min_pool_size;
@@ -195,6 +201,7 @@ struct UserConfig {
     std::optional<std::chrono::milliseconds> idle_transaction_timeout;
     std::optional<std::chrono::milliseconds> client_idle_timeout;
     std::optional<ReadYourWrites> read_your_writes;
+    std::optional<SessionTarget> target;
     bool operator==(const UserConfig &) const = default;
 };
 
@@ -215,6 +222,8 @@ struct PoolSettings {
     std::chrono::milliseconds idle_transaction_timeout;
     std::chrono::milliseconds client_idle_limit;
     bool strict_reads;
+    bool stale_reads = false; // read_your_writes is off
+    SessionTarget target = SessionTarget::primary;
 };
 
 // Another instance on the same port, which gets the cancel requests of its own clients: a line of [peers].
@@ -419,6 +428,7 @@ struct Config {
     DisableOnWrite disable_load_balance_on_write = DisableOnWrite::transaction;
     ReadYourWrites read_your_writes = ReadYourWrites::table;
     std::chrono::milliseconds read_your_writes_wait{10};
+    std::chrono::milliseconds standby_wait_timeout{30000};
     std::vector<std::string> read_only_function_list; // POSIX extended regular expressions, for whole names
     std::vector<std::string> write_function_list;
     std::vector<std::string> primary_routing_query_pattern_list;  // likewise, for whole texts
@@ -476,12 +486,16 @@ struct Config {
     uint64_t failover_hold_max_size = 256 << 20; // bytes that waiting clients have sent; 0 = no limit
     uint64_t failover_require_lag_below = 0;     // bytes; 0 = no limit
     bool failover_require_stop = false;
+    SynchronousMode synchronous_mode = SynchronousMode::off;
+    int synchronous_node_count = 1;
+    bool use_slots = false;
     bool failover_require_writable = false;
     std::string cluster_admin_user; // empty = health_check_user with its password
     std::string cluster_admin_password;
     std::string cluster_admin_database = "postgres";
     std::string failover_command; // this and the other commands: for /bin/sh, with placeholders; empty = none
     std::string follow_primary_command;
+    std::string event_command;
     std::chrono::milliseconds failover_command_timeout{60000};
     std::string demote_command;
     bool switchover_via_sql = false;
