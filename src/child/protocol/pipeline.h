@@ -41,11 +41,12 @@ inline bool ends_with_ready(Reply reply) {
 // inside the client's batch, such as that of a deferred BEGIN.
 enum class Purpose : uint8_t {
     client,
-    begin,    // the deferred BEGIN
-    prepare,  // preparing a client's statement on first use
-    compare,  // like `prepare`, and comparing the result type with the one the client knows
-    literals, // giving such a Parse the settings of the client's own Parse, and undoing that
-    evict,    // closing a statement to make room
+    begin,          // the deferred BEGIN
+    prepare,        // preparing a client's statement on first use
+    compare,        // like `prepare`, and comparing the result type with the one the client knows
+    literals,       // giving such a Parse the settings of the client's own Parse, and undoing that
+    evict,          // closing a statement to make room
+    rest_of_result, // fetching the rows beyond the client's row limit
     // -- For ServerConnection::submit(). A request needs its own value only if other code asks whether it is running.
     own,
     settings,        // applying the session's settings

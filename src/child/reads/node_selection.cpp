@@ -1,5 +1,6 @@
 // node_selection.cpp: choosing the node for a session's next Query or batch, and counting and logging the choice.
 // The router (../routing/router.h) decides; this file collects its inputs.
+#include "child/reads/row_limits.h"
 #include "child/session/serving_worker.h"
 #include "child/show/pooler_commands.h"
 #include "child/state/statement_text.h"
@@ -119,6 +120,12 @@ bool choose_route(Session &session, RoutingNeed &need, size_t bytes) {
         note_route(memory, route, nodes);
     }
     session.node_choice.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
+    // A busy table takes only this read to the primary, and the transaction stays deferred. But the primary would
+    // commit a hidden write that a standby refuses, so the read's code must be known.
+    if (route.table != kNoTable && session.transaction.deferred() && need.standby && !need.has_unknown_tables &&
+        route.node >= 0) {
+        session.node_choice.choose_as_read(bytes);
+    }
     session.transaction.note_read(session.node_choice.is_chosen() && need.queries);
     if (need.sets_locally && local == nullptr && session.node_choice.is_chosen()) {
         session.transaction.begin_local_settings(session.settings.reported());
@@ -137,12 +144,25 @@ StayReason stay_reason_of(const Session &session) {
 }
 
 RoutingNeed need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope) {
-    return session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(), scope,
-                                  [&session] { return search_path_of(session); });
+    RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(),
+                                              scope, [&session] { return search_path_of(session); });
+    if (scope != LocalScope::none && (need.why == RouteReason::transaction || need.why == RouteReason::session) &&
+        LocalSettings::can_keep(session, statement->what(), text)) {
+        need.standby = need.sets_locally = true;
+        need.queries = false;
+        need.sets_for_session = statement->what().kind == StatementKind::set;
+    }
+    return need;
 }
 
 bool is_plain_commit(const Classification &what) {
     return what.kind == StatementKind::commit && (what.effects & kChain) == 0;
+}
+
+// Whether a COMMIT would leave a setting on the standby's connection.
+bool commits_setting(const Session &session, const RoutingNeed &earlier) {
+    const LocalSettings *local = session.transaction.local_settings();
+    return earlier.sets_for_session || (local != nullptr && local->sets_for_session());
 }
 
 // Adds the need of one among several statements. A deferred transaction's COMMIT can end the block in which the standby
@@ -150,7 +170,7 @@ bool is_plain_commit(const Classification &what) {
 void merge_need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope,
                    RoutingNeed &need) {
     (void)effects_of(session, statement); // drops outdated catalog facts first
-    need.merge(scope != LocalScope::none && is_plain_commit(statement->what())
+    need.merge(scope != LocalScope::none && is_plain_commit(statement->what()) && !commits_setting(session, need)
                    ? RoutingNeed{.sets_locally = true}
                    : need_of(session, statement, text, need.sets_locally ? LocalScope::has_settings : scope));
 }
@@ -243,84 +263,84 @@ const PreparedStatement *merge_need_of(Session &session, std::string_view name, 
     return &*named->statement;
 }
 
-// Returns false if the Bind needs the primary. In a transaction, a named portal outlives Sync.
-const PreparedStatement *merge_need_of_bind(Session &session, FieldReader &fields, const ParsedAhead &parsed,
-                                            RoutingNeed &need) {
-    const PreparedStatement *statement =
-        fields.string().empty() ? merge_need_of(session, fields.string(), parsed, need) : nullptr;
-    if (statement != nullptr && need.sets_locally) {
-        check_local_settings(need, statement->statement()->what(), statement->text(), fields.rest());
-    }
-    return statement;
-}
+// Merges the needs of a batch's messages. A standby gets the batch only if each portal is executed once, right after
+// its Bind.
+class BatchScan {
+  public:
+    BatchScan(Session &session, RoutingNeed &need) : session_(session), need_(need) {}
 
-// Merges into `need` what the batch needs, up to Sync or to a Flush before any Bind; `bytes` gets the size examined.
-// Stops early if the batch needs the primary, or if the client has stalled. Returns false to wait for the rest.
-bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size_t &bytes) {
-    ParsedAhead parsed;
-    BatchReader reader(data);
-    const PreparedStatement *bound = nullptr;
-    bool portal = false; // a portal is bound and not executed yet
-    bool executed = false;
-    while (need.standby || (need.hintable && need.hint != RoutingHint::none)) {
-        const BatchReader::Step step = reader.next();
-        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut()) {
+    // Reads up to Sync, or to a Flush before any Bind; `bytes` gets the size examined. Stops early if the batch needs
+    // the primary, or if the client has stalled. Returns false to wait for the rest.
+    bool read(std::string_view data, size_t &bytes) {
+        BatchReader reader(data);
+        while (need_.standby || (need_.hintable && need_.hint != RoutingHint::none)) {
+            const BatchReader::Step step = reader.next();
+            if (step == BatchReader::Step::incomplete && !has_flush_ && !session_.buffer.is_cut()) {
+                return false;
+            }
+            bytes = reader.bytes();
+            const char type = step == BatchReader::Step::message ? reader.type() : '\0';
+            FieldReader fields(reader.body());
+            if (!fits(type, fields) || !fields.ok()) {
+                need_.merge(unfit_batch());
+            } else if (type == 'S' || (type == 'H' && bound_ == nullptr)) {
+                break;
+            }
+        }
+        return true;
+    }
+
+  private:
+    bool fits(char type, FieldReader &fields) {
+        switch (type) {
+        case 'S': return !portal_ || session_.transaction.none(); // in a transaction, the portal outlives the batch
+        case 'H': has_flush_ = true; return fields.rest().empty();
+        case 'C': return true;
+        case 'P': return !must_end_ && !portal_ && parse(fields);
+        case 'B': return !must_end_ && !portal_ && bind(fields);
+        case 'D':
+            return fields.u8() == 'S'
+                       ? !must_end_ && merge_need_of(session_, fields.string(), parsed_, need_) != nullptr
+                       : portal_ == fields.string();
+        case 'E': return std::exchange(portal_, std::nullopt) == fields.string() && execute(fields.u32());
+        default: return false;
+        }
+    }
+    bool parse(FieldReader &fields) {
+        const std::string_view name = fields.string();
+        const std::string_view text = fields.string();
+        if (!fields.ok()) {
             return false;
         }
-        bytes = reader.bytes();
-        FieldReader fields(reader.body());
-        // Only Sync may follow a COMMIT.
-        bool fits = step == BatchReader::Step::message && (portal || bound == nullptr || reader.type() == 'S' ||
-                                                           !is_plain_commit(bound->statement()->what()));
-        switch (fits ? reader.type() : '\0') {
-        case 'S':
-            if (portal && !session.transaction.none()) {
-                need.merge(unfit_batch()); // the portal outlives the batch
-            }
-            return true;
-        case 'H':
-            if (bound == nullptr && reader.body().empty()) {
-                return true;
-            }
-            fits = false; // after Flush, the client waits for answers before it sends the rest
-            break;
-        case 'P': {
-            const std::string_view name = fields.string();
-            const std::string_view text = fields.string();
-            if (fits = fields.ok(); fits) {
-                session.statements.last_scanned() = intern_statement(session, text, fields.rest());
-                merge_need_of(session, *session.statements.last_scanned(), need);
-                fits = parsed.define(name, session.statements.last_scanned());
-            }
-            break;
-        }
-        case 'B': // LocalSettings counts on an Execute between two Binds
-            bound = merge_need_of_bind(session, fields, parsed, need);
-            fits = !std::exchange(portal, true) && bound != nullptr;
-            break;
-        case 'D': {
-            const bool of_statement = fields.u8() == 'S';
-            const std::string_view name = fields.string();
-            fits = of_statement ? merge_need_of(session, name, parsed, need) != nullptr : portal && name.empty();
-            break;
-        }
-        case 'E': {
-            const bool unnamed = fields.string().empty();
-            fits = std::exchange(portal, false) && unnamed &&
-                   (fields.u32() == 0 || session.transaction.none() ||
-                    (bound != nullptr && bound->statement()->what().kind == StatementKind::set_local));
-            need.several |= std::exchange(executed, true);
-            break;
-        }
-        case 'C': break;
-        default: fits = false; break;
-        }
-        if (!fits || !fields.ok()) {
-            need.merge(unfit_batch());
-        }
+        session_.statements.last_scanned() = intern_statement(session_, text, fields.rest());
+        merge_need_of(session_, *session_.statements.last_scanned(), need_);
+        return parsed_.define(name, session_.statements.last_scanned());
     }
-    return true;
-}
+    bool bind(FieldReader &fields) {
+        portal_ = fields.string();
+        bound_ = merge_need_of(session_, fields.string(), parsed_, need_);
+        if (bound_ != nullptr && need_.sets_locally) {
+            check_local_settings(need_, bound_->statement()->what(), bound_->text(), fields.rest());
+        }
+        return bound_ != nullptr;
+    }
+    bool execute(uint32_t row_limit) {
+        CachedStatement &statement = *bound_->statement();
+        const bool is_limited = row_limit != 0 && !session_.transaction.none() && obeys_row_limit(statement.what());
+        need_.several |= std::exchange(has_executed_, true);
+        must_end_ = is_limited || is_plain_commit(statement.what());
+        return !is_limited || !skips_standby_for_limit(statement);
+    }
+
+    Session &session_;
+    RoutingNeed &need_;
+    ParsedAhead parsed_;
+    const PreparedStatement *bound_ = nullptr;
+    std::optional<std::string_view> portal_; // bound and not executed yet
+    bool has_executed_ = false;
+    bool has_flush_ = false; // the client may await answers before it sends the rest
+    bool must_end_ = false;  // no statement may follow
+};
 
 [[gnu::noinline]] bool route_batch(Session &session, std::string_view data) {
     if (session.server() == nullptr) {
@@ -328,7 +348,7 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
         if (session.has_standbys()) {
             RoutingNeed need;
             size_t bytes = 0;
-            if (!scan_batch(session, data, need, bytes) || !choose_route(session, need, bytes)) {
+            if (!BatchScan(session, need).read(data, bytes) || !choose_route(session, need, bytes)) {
                 return false;
             }
         } else {

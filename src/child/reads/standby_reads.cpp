@@ -1,5 +1,6 @@
 #include "child/reads/standby_reads.h"
 
+#include "child/reads/row_limits.h"
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
 #include "sql/catalog_facts.h"
@@ -22,6 +23,9 @@ constexpr int64_t kShortConflictMs = 60'000;
 
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
 void note_standby_read(Session &session, const ServerConnection &server) {
+    if (session.worker.pools().is_on_primary(server)) {
+        return;
+    }
     session.node_choice.memory().read_from = static_cast<int16_t>(server.node());
     session.node_choice.memory().read_server = static_cast<uint16_t>(server.reached_server());
     const Topology &nodes = session.worker.topology();
@@ -81,7 +85,8 @@ bool end_read(Session &session) {
     if (lease.has_reported_change() && session.server()->transaction_status() == 'I') {
         settle_reported_changes(session, true);
     }
-    const uint32_t effects = lease.traces.forget_effects();
+    const uint32_t rolled_back = lease.reads_in_block ? kSetsSetting : kNoEffect;
+    const uint32_t effects = lease.traces.forget_effects() & ~rolled_back;
     if ((effects & ~kLeavesNoState) != 0 || ((effects & kRunsCode) != 0 && may_have_run_new_code(session))) {
         session.server()
             ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
@@ -91,6 +96,10 @@ bool end_read(Session &session) {
     }
     if (lease.reads_in_block) {
         report_settings(session);
+        session.transaction.drop_empty_settings();
+    }
+    if (ReadGuard &guard = *session.server()->read_guard(); guard.has_row_limit()) {
+        end_limited_read(session, guard);
     }
     lease.ends = true;
     const bool failed = lease.traces.failed();
@@ -141,10 +150,16 @@ void note_recovery_conflict(Session &session, const ReadGuard &guard) {
 }
 
 // Moves a read away from a standby whose replay waits for a lock, because the read may be queued behind the replay.
-// Called at each tick.
+// Also moves a read that only waits for the rows beyond its limit. Called at each tick.
 void leave_blocked_standby(Session &session, int64_t now_ms) {
     const Topology &nodes = session.worker.topology();
     const NodeChoice &choice = session.node_choice;
+    if (ReadGuard *guard = choice.is_read() ? session.server()->read_guard() : nullptr;
+        guard != nullptr && guard->is_rest_overdue()) {
+        guard->refuse(Refusal::row_limit);
+        session.server()->close();
+        return;
+    }
     if ((!choice.is_read() && !choice.is_chosen()) || !nodes[choice.route().node].replay_is_blocked ||
         !nodes.has_primary()) {
         return;
@@ -196,6 +211,10 @@ void run_on_primary(Session &session, ServerConnection &server) {
     if (const StatementRef refused =
             guard.why() == Refusal::permanent ? unanswered_statement(session, guard) : StatementRef()) {
         session.worker.routing().mark_primary_only(*refused, session.database().facts);
+    }
+    if (const StatementRef large =
+            guard.why() == Refusal::row_limit ? unanswered_statement(session, guard) : StatementRef()) {
+        note_exceeded_limit(*large);
     }
     session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.uses_utf8()), left);
 }

@@ -316,6 +316,8 @@ void RoutingNeed::merge(const RoutingNeed &other) {
     queries |= other.queries;
     sets_locally |= other.sets_locally;
     may_be_long |= other.may_be_long;
+    has_unknown_tables |= other.has_unknown_tables;
+    sets_for_session |= other.sets_for_session;
     visible_lsn = std::max(visible_lsn, other.visible_lsn);
     if (other.table_mark_us > table_mark_us) {
         table_mark_us = other.table_mark_us;

@@ -37,6 +37,8 @@ struct RoutingNeed {
     bool hintable = true;                    // a hint may send the statement to a standby even if !standby
     bool sets_locally = false;               // changes settings for the deferred transaction (LocalSettings)
     bool may_be_long = false;                // avoids a standby that cancels long reads
+    bool has_unknown_tables = false;         // may run code that pgbalancer cannot read
+    bool sets_for_session = false;           // with `sets_locally`: a commit makes the setting last
     RoutingHint hint = RoutingHint::none;
     uint16_t hint_node = 0;
     bool ticket = false;      // a hint names a ticket; the caller reads it from the text and sets visible_lsn

@@ -151,18 +151,19 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool know
     return need;
 }
 
-void check_local_settings(RoutingNeed &need, const Classification &what, std::string_view text,
-                          std::string_view bound) {
+bool is_repeatable_setting(std::string_view name) {
     static constexpr std::string_view kRepeatable[] = {
         "application_name", "jit",         "lock_timeout",      "plan_cache_mode", "role",
         "row_security",     "search_path", "statement_timeout", "timezone",        "work_mem"};
-    const auto is_repeatable = [](std::string_view name) {
-        return name.find('.') != std::string_view::npos || name.starts_with("enable_") ||
-               std::ranges::binary_search(kRepeatable, name);
-    };
+    return name.find('.') != std::string_view::npos || name.starts_with("enable_") ||
+           std::ranges::binary_search(kRepeatable, name);
+}
+
+void check_local_settings(RoutingNeed &need, const Classification &what, std::string_view text,
+                          std::string_view bound) {
     if (what.only_sets_locally &&
-        !(std::ranges::all_of(what.local_settings, is_repeatable) &&
-          std::ranges::all_of(set_config_calls(text, bound), is_repeatable, &SetConfigCall::name))) {
+        !(std::ranges::all_of(what.local_settings, is_repeatable_setting) &&
+          std::ranges::all_of(set_config_calls(text, bound), is_repeatable_setting, &SetConfigCall::name))) {
         need.merge({.standby = false, .why = RouteReason::session, .hintable = false});
     }
 }

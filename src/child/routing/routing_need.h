@@ -25,8 +25,10 @@ namespace pgbalancer {
 // Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
 [[nodiscard]] DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isolation);
 
-// Makes a statement with Classification::only_sets_locally need the primary, unless its settings mean the same when
-// each read has a transaction of its own on a standby. `bound` is as for set_config_calls().
+// Whether the setting means the same when each read has a transaction of its own on a standby.
+bool is_repeatable_setting(std::string_view name);
+// Makes a statement with Classification::only_sets_locally need the primary, unless its settings are repeatable.
+// `bound` is as for set_config_calls().
 void check_local_settings(RoutingNeed &need, const Classification &what, std::string_view text, std::string_view bound);
 
 // Sets the need's table_mark_us and table. A mark of the whole database, of all, or of DDL counts as
@@ -34,6 +36,7 @@ void check_local_settings(RoutingNeed &need, const Classification &what, std::st
 inline void add_table_marks(RoutingNeed &need, const StatementTables &tables, const CatalogFacts &facts,
                             const TableMarksShm &marks) {
     const TableSet &read = tables.read;
+    need.has_unknown_tables = read.unknown();
     need.table = facts.unknown_change_key();
     need.table_mark_us =
         std::max({marks.of_database(kAllDatabases),

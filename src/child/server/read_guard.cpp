@@ -13,7 +13,7 @@ constexpr size_t kKeptStatements = 16;
 
 void empty(std::string &text) {
     if (text.capacity() > kKeptBytes) {
-        text = std::string();
+        std::string().swap(text);
     } else {
         text.clear();
     }
@@ -21,7 +21,7 @@ void empty(std::string &text) {
 
 } // namespace
 
-Refusal refusal_of(std::string_view sqlstate) {
+Refusal refusal_of(std::string_view sqlstate, std::string_view routine) {
     // 25006: read-only. 0A000: not supported in recovery or for unlogged relations. 55000: not possible in recovery.
     if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
         return Refusal::permanent;
@@ -32,6 +32,10 @@ Refusal refusal_of(std::string_view sqlstate) {
     }
     // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.
     if (sqlstate.starts_with("57P")) {
+        return Refusal::temporary;
+    }
+    // A missing role in SET, and a missing label of an enum, are reported as invalid values.
+    if (routine == "call_string_check_hook" || routine == "enum_in" || routine == "enum_recv") {
         return Refusal::temporary;
     }
     const std::string_view sqlclass = sqlstate.substr(0, 2);
@@ -65,6 +69,7 @@ void ReadGuard::begin(std::string_view batch) {
     batch_ = batch;
     state_ = State::holding;
     why_ = Refusal::none;
+    limit_ = Limit::none;
     completed_ = 0;
 }
 
@@ -106,11 +111,33 @@ std::string ReadGuard::rest(LexRules rules, bool utf8) const {
 }
 
 bool ReadGuard::hold(std::string_view message) {
-    if (message.size() > kMaxHeldBytes - held_.size()) {
+    if (held_.size() + message.size() > (has_row_limit() ? kMaxHeldRowBytes : kMaxHeldBytes)) {
         return false;
     }
     held_ += message;
     return true;
+}
+
+void ReadGuard::limit_rows(bool fetches_rest) {
+    size_t statements = 0;
+    for (BatchReader reader(batch_); reader.next() == BatchReader::Step::message;) {
+        statements += static_cast<size_t>(reader.type() == 'E');
+    }
+    limited_statement_ = statements - 1;
+    limit_ = fetches_rest ? Limit::fetches_rest : Limit::refuses_rest;
+    empty(rest_of_result_);
+}
+
+void ReadGuard::hold_limited(std::string_view message) {
+    bool fits = false;
+    if (message[0] == 's') {
+        fits = std::exchange(limit_, Limit::reached) == Limit::fetches_rest && hold(message);
+    } else {
+        fits = is_beyond_limit() ? rest_of_result_.append(message).size() <= kMaxHeldBytes : hold(message);
+    }
+    if (!fits) {
+        refuse(Refusal::row_limit);
+    }
 }
 
 } // namespace pgbalancer

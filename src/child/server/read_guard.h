@@ -11,8 +11,9 @@ enum class Refusal : uint8_t {
     none,      // not specific to the standby, such as a data error, a cancel request or a timeout
     temporary, // a temporary problem of the standby; the primary may succeed
     permanent, // the statement will never run on a standby
+    row_limit, // the result exceeds the row limit of its Execute, so the portal must stay open
 };
-Refusal refusal_of(std::string_view sqlstate);
+Refusal refusal_of(std::string_view sqlstate, std::string_view routine = {});
 
 // Whether a backend message of this type may be held back until later replies arrive.
 bool may_be_held(char type);
@@ -58,6 +59,19 @@ class ReadGuard {
     }
     Refusal why() const { return why_; }
 
+    // -- A row limit in a transaction (../reads/row_limits.h). The rows are held back too, until the result has ended.
+    // Notes that the batch's last Execute has such a limit. `fetches_rest`: pgbalancer's own Execute follows it.
+    void limit_rows(bool fetches_rest);
+    bool has_row_limit() const { return limit_ != Limit::none; }
+    bool holds_rows() const { return has_row_limit() && holding() && completed_ == limited_statement_; }
+    bool is_beyond_limit() const { return limit_ >= Limit::reached && holds_rows(); }
+    // Takes a row or notice, PortalSuspended, or the CommandComplete beyond the limit. May refuse the read.
+    void hold_limited(std::string_view message);
+    // Called at each tick. Returns true if the rows beyond the limit were awaited at the previous tick already.
+    bool is_rest_overdue() { return is_beyond_limit() && std::exchange(limit_, Limit::awaited) == Limit::awaited; }
+    // Returns the rows beyond the limit with their CommandComplete. Empty if the portal was not suspended.
+    std::string take_rest_of_result() { return std::exchange(rest_of_result_, {}); }
+
     const std::string &batch() const { return batch_; }
     // Returns the offset at which the unanswered part of an extended-protocol batch begins; 0 for a Query.
     size_t answered_bytes() const;
@@ -74,16 +88,21 @@ class ReadGuard {
     std::vector<Before> &before() { return before_; }
 
     static constexpr size_t kMaxHeldBytes = 65536;
+    static constexpr size_t kMaxHeldRowBytes = 4 << 20;
 
   private:
     enum class State : uint8_t { none, holding, passing, refused };
+    enum class Limit : uint8_t { none, refuses_rest, fetches_rest, reached, awaited };
 
     State state_ = State::none;
+    Limit limit_ = Limit::none;
     Refusal why_ = Refusal::none;
     std::string batch_;
     std::string held_;
     std::vector<Before> before_;
     size_t completed_ = 0; // the number of completed statements
+    size_t limited_statement_ = 0;
+    std::string rest_of_result_;
 };
 
 } // namespace pgbalancer

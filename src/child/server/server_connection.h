@@ -441,6 +441,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Reads on a standby (server_replies.cpp)
     bool holding() const { return guard_ != nullptr && guard_->holding(); }
     void pass(char type, std::string_view message);
+    std::optional<size_t> hold_limited_result(MessageHeader header, std::string_view data);
     void release_held();
     bool refuse_read(const ServerReport &report, bool ours = false);
     std::string_view client_visible_value(std::string_view name, std::string_view value) const;

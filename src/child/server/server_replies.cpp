@@ -98,6 +98,11 @@ size_t ServerConnection::take_message(std::string_view data) {
     if (local_due()) {
         settle_local_replies();
     }
+    if (holding() && guard_->holds_rows()) [[unlikely]] {
+        if (const std::optional<size_t> taken = hold_limited_result(header, data)) {
+            return *taken;
+        }
+    }
     const bool ours = next_purpose() != Purpose::client;
     if (!ours && holding()) {
         if (!may_be_held(header.type) || header.total() > ReadGuard::kMaxHeldBytes) {
@@ -125,7 +130,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         close(why);
         return 0;
     }
-    if (is_payload(header.type) && !(ours && header.type == 'D')) {
+    if (is_payload(header.type) && !(ours && header.type == 'D' && is_submitted(next_purpose()))) {
         return stream_message(header, data, for_client);
     }
     if (header.type == 'E' && header.total() > kMaxErrorHead) {
@@ -209,11 +214,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
         }
         return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D':
-        if (is_submitted(next_purpose())) {
-            own_queries_.add_row(body);
-        }
-        return false;
+    case 'D': own_queries_.add_row(body); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
@@ -527,6 +528,32 @@ void ServerConnection::pass(char type, std::string_view message) {
     worker_.to_clients().add(*session_, message);
 }
 
+// Holds back a part of a result that has a row limit. Returns like take_message(), or nullopt for the usual handling.
+std::optional<size_t> ServerConnection::hold_limited_result(MessageHeader header, std::string_view data) {
+    if (session_ == nullptr || (next_purpose() != Purpose::client && !guard_->is_beyond_limit())) {
+        return {};
+    }
+    const size_t largest =
+        header.type == 'D' ? std::min<size_t>(kMaxWholeBytes, session_->max_row_bytes) : ReadGuard::kMaxHeldBytes;
+    if (header.total() > largest || header.length >= static_cast<uint32_t>(worker_.config().max_packet_size)) {
+        guard_->refuse(Refusal::row_limit);
+        return {};
+    }
+    const bool ends = header.type == 's' || (header.type == 'C' && guard_->is_beyond_limit());
+    if (!ends && !is_payload(header.type)) {
+        return {};
+    }
+    if (data.size() < header.total() || (ends && !accept(end_statement({})))) {
+        return 0;
+    }
+    guard_->hold_limited(data.substr(0, header.total()));
+    if (header.type == 'C' && holding()) {
+        release_held();
+        guard_->complete();
+    }
+    return header.total();
+}
+
 void ServerConnection::release_held() {
     if (session_ != nullptr && !guard_->held().empty()) {
         worker_.to_clients().add_copy(*session_, guard_->held());
@@ -543,7 +570,10 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     if (!holding()) {
         return muted();
     }
-    const Refusal refusal = report.fatal() ? Refusal::temporary : refusal_of(report.sqlstate);
+    // The client may never ask for the row that has failed beyond its limit.
+    const Refusal refusal = report.fatal()              ? Refusal::temporary
+                            : guard_->is_beyond_limit() ? Refusal::row_limit
+                                                        : refusal_of(report.sqlstate, report.routine);
     // A client that has set lock_timeout must not wait for a primary to return.
     if (refusal == Refusal::none || (report.sqlstate == "55P03" && !worker_.topology().has_primary())) {
         release_held();

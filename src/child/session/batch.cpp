@@ -2,6 +2,7 @@
 //
 // Parse and Bind take the same steps as a Query (statement.cpp). The client's statement names exist only in the
 // session; StatementReplay replaces them with pgbalancer's names on the way to the server.
+#include "child/reads/row_limits.h"
 #include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 
@@ -233,8 +234,8 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     }
     note_effects(session, statement.statement(), next.effects, statement.text(), bind.values);
     if (session.this_lease.reads_in_block) {
-        session.transaction.local_settings()->note_bind(session, statement.statement()->what(), statement.text(),
-                                                        used.types(), bind.values);
+        session.transaction.local_settings()->note_bind(session, statement.statement(), statement.text(), used.types(),
+                                                        bind.values);
     }
     if (session.this_lease.pending) {
         session.this_lease.pending->named.note_bind(bind.portal, (next.effects & (kSetsSetting | kResets)) != 0);
@@ -275,6 +276,11 @@ bool may_begin_copy_in(const Session &session) {
     const ExpectationQueue &owed = session.server()->expected();
     return session.last_statement() && session.last_statement()->what().kind == StatementKind::copy_from &&
            !owed.empty() && (owed.back().reply == Reply::execute || owed.back().reply == Reply::query);
+}
+
+int32_t row_limit_of(std::string_view execute, std::string_view portal) {
+    return static_cast<int32_t>(
+        FieldReader(execute.substr(std::min(execute.size(), kHeaderBytes + portal.size() + 1))).u32());
 }
 
 bool describe_statement(Session &session, std::string_view name, std::string_view message) {
@@ -436,6 +442,9 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         }
         return 0;
     }
+    if (portal_end == 0) {
+        session.transaction.close_portal();
+    }
     if (may_answer_here(session)) {
         if (const auto taken = on_command_batch(session, data)) {
             return *taken;
@@ -542,6 +551,11 @@ bool on_execute(Session &session, std::string_view message) {
             return step == Step::done;
         }
     }
+    if (session.transaction.rest_of_result() != nullptr && portal.empty()) [[unlikely]] {
+        if (const Step step = continue_result(session, row_limit_of(message, portal)); step != Step::next) {
+            return step == Step::done;
+        }
+    }
     if (!ensure_server(session)) {
         return false;
     }
@@ -556,6 +570,9 @@ bool on_execute(Session &session, std::string_view message) {
         session.server()->expect(Reply::execute);
     }
     session.server()->send(message);
+    if (session.node_choice.is_read() && row_limit_of(message, portal) != 0) {
+        guard_row_limit(session, portal);
+    }
     return true;
 }
 
@@ -570,6 +587,9 @@ bool on_close(Session &session, std::string_view message) {
     if (const std::string wrong = close_message_error(body); !wrong.empty()) {
         session.errors.fail_message(session, "08P01", wrong);
         return true;
+    }
+    if (!of_statement && name.empty()) {
+        session.transaction.close_portal();
     }
     bool wait = false;
     const bool exists = of_statement && !name.empty() && statement_named(session, name, wait) != nullptr;
@@ -641,7 +661,7 @@ bool on_flush(Session &session, std::string_view message) {
         session.errors.fail_message(session, "08P01", "invalid message format");
         return true;
     }
-    if (session.node_choice.is_read()) {
+    if (session.node_choice.is_read() && session.node_choice.left() == message.size()) {
         flush_read(session);
     } else if (session.server() != nullptr) {
         session.server()->send(message);

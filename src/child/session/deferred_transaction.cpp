@@ -42,6 +42,9 @@ DeferredTransaction::Answer DeferredTransaction::on_command(const Classification
     }
     if (ends && !chains) {
         const bool commits = deferred() && what.kind == StatementKind::commit;
+        if (commits && local_settings() != nullptr && !local_settings()->can_commit()) {
+            return Answer::none;
+        }
         state_ = State::none;
         begin_ = {};
         return commits ? Answer::committed : Answer::rolled_back;
@@ -65,8 +68,31 @@ DeferredTransaction::Answer DeferredTransaction::on_command(const Classification
 
 DeferredTransaction::Opening DeferredTransaction::open() {
     state_ = State::none;
-    local_.reset();
+    if (const std::shared_ptr<Kept> before = std::move(kept_); before && !before->rest_of_result.empty()) {
+        keep_rest_of_result(before->rest_of_result);
+    }
     return {.begin = std::exchange(begin_, {}), .queried = queried_, .bound = bound_};
+}
+
+DeferredTransaction::Kept &DeferredTransaction::make_kept() {
+    if (!kept_) {
+        kept_ = std::make_shared<Kept>();
+    }
+    return *kept_;
+}
+
+void DeferredTransaction::drop_empty_settings() {
+    if (local_settings() != nullptr && local_settings()->empty()) {
+        kept_->local.reset();
+    }
+}
+
+void DeferredTransaction::drop_rest_of_result() {
+    if (kept_->local) {
+        kept_->rest_of_result.clear();
+    } else {
+        kept_.reset();
+    }
 }
 
 void DeferredTransaction::note_failure() {
@@ -126,8 +152,10 @@ bool DeferredTransaction::run_command(Session &session, const StatementRef &stat
     case Answer::lost: append_loss(session, out, Loss::rolled_back); break;
     case Answer::uncertain: append_loss(session, out, Loss::unknown); break;
     }
-    if (local_ && (none() || answer == Answer::rolled_back)) {
-        out += std::exchange(local_, nullptr)->end(session);
+    if (kept_ && (none() || answer == Answer::rolled_back)) {
+        if (const std::shared_ptr<Kept> ended = std::move(kept_); ended->local) {
+            out += ended->local->end(session, answer == Answer::committed);
+        }
     }
     return true;
 }
@@ -157,8 +185,8 @@ void DeferredTransaction::send_begin(Session &session) {
     // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
     run_unnamed(server, begin_->text(), Purpose::begin);
     count_deferred_begin(session, begin_->statement());
-    if (local_) {
-        local_->repeat(session);
+    if (LocalSettings *local = local_settings()) {
+        local->repeat(session);
         session.this_lease.settings_ahead = true;
     }
     if (session.node_choice.is_read()) {
@@ -183,9 +211,15 @@ void DeferredTransaction::fail_on_server(Session &session) {
     if (!ensure_server(session)) {
         return;
     }
-    const PreparedStatementRef begin = open().begin;
-    std::string sql(begin ? begin->text() : "BEGIN");
-    sql.append(";\nRELEASE ").append(kNoStatement);
+    std::string sql;
+    if (has_savepoint()) { // the client may roll back to it, and go on
+        send_begin(session);
+        session.server()->submit({}, for_session(*session.server(), require_success));
+    } else {
+        const PreparedStatementRef begin = open().begin;
+        sql.append(begin ? begin->text() : "BEGIN").append(";\n");
+    }
+    sql.append("RELEASE ").append(kNoStatement);
     run_own_query(session, {.sql = sql, .purpose = Purpose::fail, .is_verbatim = true}, [](Session &same, OwnAnswer &) {
         (void)same.this_lease.own_query.take_cancel(); // drop a postponed cancel: its statement fails anyway
         same.resume(Wait::own_query);

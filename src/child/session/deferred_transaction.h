@@ -14,6 +14,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -70,11 +71,27 @@ class DeferredTransaction {
     void note_read(bool queries) { queried_ = queried_ || queries; }
 
     // Null unless a statement that sets locally has been routed to a standby.
-    LocalSettings *local_settings() const { return local_.get(); }
+    LocalSettings *local_settings() const { return kept_ && kept_->local ? &*kept_->local : nullptr; }
     LocalScope local_scope() const {
-        return !deferred() ? LocalScope::none : local_ ? LocalScope::has_settings : LocalScope::deferred;
+        return !deferred()                   ? LocalScope::none
+               : local_settings() != nullptr ? LocalScope::has_settings
+                                             : LocalScope::deferred;
     }
-    void begin_local_settings(const ParameterSetRef &reported) { local_ = std::make_shared<LocalSettings>(reported); }
+    void begin_local_settings(const ParameterSetRef &reported) { make_kept().local.emplace(reported); }
+    // Spares later reads their transaction block if nothing is left to repeat, as after RELEASE.
+    void drop_empty_settings();
+
+    // The unsent rest of the unnamed portal's result, or null (../reads/row_limits.h). It outlasts open().
+    std::string *rest_of_result() const {
+        return kept_ && !kept_->rest_of_result.empty() ? &kept_->rest_of_result : nullptr;
+    }
+    void keep_rest_of_result(std::string messages) { make_kept().rest_of_result = std::move(messages); }
+    // Call when the unnamed portal ends: at its Bind or Close, at a Query, and with the transaction.
+    void close_portal() {
+        if (kept_) [[unlikely]] {
+            drop_rest_of_result();
+        }
+    }
 
     // What the session needs to open the transaction on a server. open() ends the deferred transaction.
     struct Opening {
@@ -85,13 +102,14 @@ class DeferredTransaction {
     Opening open();
     // Called when the client has received an error in this transaction.
     void note_failure();
-    void fail_here() { state_ = State::failed_here; }
+    // Only a server can roll back to a savepoint.
+    void fail_here() { state_ = has_savepoint() ? State::failed : State::failed_here; }
     void lose(State unreported) { state_ = unreported; }
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 
     // Most drivers send BEGIN first, so a session usually begins to wait in a deferred transaction.
-    bool can_move(bool waits) const { return none() || (waits && deferred() && !queried_ && !local_); }
+    bool can_move(bool waits) const { return none() || (waits && deferred() && !queried_ && !kept_); }
     void carry(StateArchive &archive, Session &session);
 
     // -- These functions answer the client or send to the server. The functions above only keep the state.
@@ -101,8 +119,17 @@ class DeferredTransaction {
     void fail_on_server(Session &session);
 
   private:
+    // Few transactions have any of this, and one pointer keeps an idle session small.
+    struct Kept {
+        std::optional<LocalSettings> local;
+        std::string rest_of_result;
+    };
+    Kept &make_kept();
+    void drop_rest_of_result();
+    bool has_savepoint() const { return local_settings() != nullptr && local_settings()->has_savepoint(); }
+
     PreparedStatementRef begin_;
-    std::shared_ptr<LocalSettings> local_; // shared with the copy of the transaction in LeaseMemory
+    std::shared_ptr<Kept> kept_; // shared with the copy of the transaction in LeaseMemory
     State state_ = State::none;
     bool queried_ = false;
     bool bound_ = false;

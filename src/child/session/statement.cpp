@@ -165,6 +165,7 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
             end({"08P01", "PQexec disallowed", "The simple query protocol is turned off by disable_pqexec."});
             return 0;
         }
+        transaction.close_portal();
         [[fallthrough]];
     case 'P':
         if (!is_buffered(header)) {
@@ -416,7 +417,7 @@ void Session::attach(ServerConnection &server) {
         sequences.can_substitute(effects) ? sequences.substitute(*this, statement, text) : std::string();
     note_effects(*this, statement, effects, text);
     if (this_lease.reads_in_block) {
-        transaction.local_settings()->note_query(*this, statement->what(), text);
+        transaction.local_settings()->note_query(*this, statement, text);
     }
     if (first && !server_->quiet() &&
         ((effects & kTransactionControl) != 0 || server_->expected().owes(Purpose::literals))) {
@@ -607,6 +608,7 @@ void Session::finish_lease() {
 }
 
 void end_transaction(Session &session, bool committed) {
+    session.transaction.close_portal();
     note_transaction_end(session.node_choice.memory(), session.worker.routing().balancing());
     if (session.options.in_use()) {
         session.options.end_transaction(session, committed);

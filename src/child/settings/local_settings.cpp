@@ -1,5 +1,6 @@
 #include "child/settings/local_settings.h"
 
+#include "child/routing/routing_need.h"
 #include "child/session/session.h"
 #include "sql/statement_text.h"
 
@@ -7,38 +8,100 @@
 
 namespace pgbalancer {
 
-void LocalSettings::note_query(Session &session, const Classification &what, std::string_view text) {
+// A custom setting is left out: once set, it keeps a connection from the sessions that lack it (ConnectionSettings).
+bool LocalSettings::can_keep(const Session &session, const Classification &what, std::string_view text) {
+    return what.kind == StatementKind::savepoint ||
+           (what.kind == StatementKind::set && is_repeatable_setting(what.name) &&
+            what.name.find('.') == std::string::npos && !session.pool()->shares_state() &&
+            is_simple_set(what, what.effects, without_comments(text), session.settings.has_role()));
+}
+
+bool LocalSettings::has(Kind kind) const { return std::ranges::count(kept_, kind, &Statement::kind) != 0; }
+
+bool LocalSettings::is_full() const {
+    constexpr size_t kMaxStatements = 16;
+    constexpr size_t kMaxBytes = 32768;
+    size_t bytes = 0;
+    for (const Statement &each : kept_) {
+        bytes += each.messages.size();
+    }
+    return kept_.size() >= kMaxStatements || bytes >= kMaxBytes;
+}
+
+void LocalSettings::note_query(Session &session, const StatementRef &statement, std::string_view text) {
     constexpr std::string_view kNoTypes("\0\0", 2);
     constexpr std::string_view kNoValues("\0\0\0\0\0\0", 6);
-    if (what.kind != StatementKind::multiple) {
-        note_bind(session, what, text, kNoTypes, kNoValues);
+    if (statement->what().kind != StatementKind::multiple) {
+        note_bind(session, statement, text, kNoTypes, kNoValues);
         return;
     }
     for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
-        if (const StatementRef statement = classify_for(session, part);
-            statement->what().kind != StatementKind::empty) {
-            note_bind(session, statement->what(), part, kNoTypes, kNoValues);
+        if (const StatementRef single = classify_for(session, part); single->what().kind != StatementKind::empty) {
+            note_bind(session, single, part, kNoTypes, kNoValues);
         }
     }
 }
 
-void LocalSettings::note_bind(Session &session, const Classification &what, std::string_view text,
+void LocalSettings::note_bind(Session &session, const StatementRef &statement, std::string_view text,
                               std::string_view types, std::string_view values) {
-    MessageWriter messages(sent_.emplace_back());
-    if (what.only_sets_locally) {
-        messages.begin('P').string("").string(text).bytes(types).end();
-        messages.begin('B').string("").string("").bytes(values).end();
-        messages.begin('E').string("").u32(0).end();
-        changes_parsing_ |= session.this_lease.statements.has_private_context();
+    const Classification &what = statement->what();
+    Statement &sent = sent_.emplace_back();
+    if (what.kind == StatementKind::savepoint) {
+        sent.kind = what.savepoint_action == SavepointAction::define ? Kind::savepoint : Kind::savepoint_end;
+    } else if (what.kind == StatementKind::set) {
+        sent.kind = Kind::session_setting;
+        sent.text = without_comments(text);
+    } else if (what.only_sets_locally) {
+        sent.kind = Kind::local_setting;
+    } else {
+        return;
     }
+    sent.statement = statement;
+    MessageWriter messages(sent.messages);
+    messages.begin('P').string("").string(text).bytes(types).end();
+    messages.begin('B').string("").string("").bytes(values).end();
+    messages.begin('E').string("").u32(0).end();
+    changes_parsing_ |= session.this_lease.statements.has_private_context();
 }
 
 void LocalSettings::end_read(size_t completed) {
     for (size_t i = 0; i < std::min(completed, sent_.size()); i++) {
-        messages_ += sent_[i];
-        statements_ += sent_[i].empty() ? 0 : 1;
+        if (sent_[i].kind == Kind::savepoint_end) {
+            end_savepoint(std::move(sent_[i]));
+        } else if (sent_[i].kind != Kind::other) {
+            keep(std::move(sent_[i]));
+        }
     }
     sent_.clear();
+}
+
+// django-tenants sends the same SET before every statement. Such a repetition changes nothing, and is not kept.
+void LocalSettings::keep(Statement next) {
+    const auto last = std::find_if(kept_.rbegin(), kept_.rend(), [](const Statement &each) {
+        return each.kind == Kind::local_setting || each.kind == Kind::session_setting;
+    });
+    if (next.kind != Kind::session_setting || last == kept_.rend() || last->text != next.text) {
+        kept_.push_back(std::move(next));
+    }
+}
+
+// Applies RELEASE or ROLLBACK TO. The command itself is kept only if a setting has changed since its savepoint.
+void LocalSettings::end_savepoint(Statement command) {
+    const Classification &what = command.statement->what();
+    const bool releases = what.savepoint_action == SavepointAction::release;
+    const auto named = std::find_if(kept_.rbegin(), kept_.rend(), [&what](const Statement &each) {
+        return each.kind == Kind::savepoint && each.statement->what().name == what.name;
+    });
+    const auto ended = named.base() - (releases && named != kept_.rend() ? 1 : 0);
+    if (std::all_of(ended, kept_.end(), [](const Statement &each) { return each.kind == Kind::savepoint; })) {
+        kept_.erase(ended, kept_.end());
+        return;
+    }
+    for (auto each = ended; each != kept_.end(); ++each) {
+        each->kind = releases && each->kind != Kind::savepoint ? each->kind : Kind::other;
+    }
+    command.kind = Kind::other;
+    kept_.push_back(std::move(command));
 }
 
 void LocalSettings::repeat(Session &session) {
@@ -47,8 +110,11 @@ void LocalSettings::repeat(Session &session) {
     if (session.settings.reported() != reported_before_) {
         session.this_lease.make_pending().reported_before = reported_before_; // a SET may make a local value last
     }
-    server.send_copy(messages_);
-    for (size_t i = 0; i < statements_; i++) {
+    for (const Statement &each : kept_) {
+        if (each.kind == Kind::session_setting && !session.node_choice.is_read()) {
+            note_effects(session, each.statement, each.statement->what().effects, each.text);
+        }
+        server.send_copy(each.messages);
         server.expect(Reply::parse, Purpose::begin);
         server.expect(Reply::bind, Purpose::begin);
         server.expect(Reply::execute, Purpose::begin);
@@ -62,9 +128,17 @@ void LocalSettings::apply_parse_context(Session &session) const {
     }
 }
 
-std::string LocalSettings::end(Session &session) const {
+std::string LocalSettings::end(Session &session, bool commits) const {
     session.this_lease.statements.use_shared_context();
-    return session.settings.report_changes(reported_before_);
+    if (!commits || !sets_for_session()) {
+        return session.settings.report_changes(reported_before_);
+    }
+    for (const Statement &each : kept_) {
+        if (each.kind == Kind::session_setting) {
+            session.settings.set(each.statement->what().name, each.text);
+        }
+    }
+    return {};
 }
 
 } // namespace pgbalancer

@@ -1,14 +1,17 @@
-// local_settings.h: the statements that have changed settings for a deferred transaction, such as SET LOCAL ROLE.
+// local_settings.h: the statements that have changed settings in a deferred transaction, such as SET LOCAL ROLE, and
+// the savepoints that can undo these changes.
 //
 // Such a statement runs on a standby like a read, so its client gets a server's answer. It is then repeated before each
 // later read, in a transaction block that ends after that read: by a rollback, or by the client's COMMIT if the read's
 // Query or batch has that. It is repeated once more if the transaction opens on the primary.
+// A SET without LOCAL becomes a setting of the session when the transaction commits.
 #pragma once
 
 #include "child/state/parameter_set.h"
-#include "sql/classification.h"
+#include "sql/statement_cache.h"
 
 #include <cstddef>
+#include <cstdint>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -23,13 +26,21 @@ class LocalSettings {
     // `reported` are the parameters that the client has been told so far.
     explicit LocalSettings(ParameterSetRef reported) : reported_before_(std::move(reported)) {}
 
+    // Whether the statement is a savepoint command or a SET without LOCAL that can be kept here.
+    static bool can_keep(const Session &session, const Classification &what, std::string_view text);
+
+    bool empty() const { return kept_.empty(); }
     // Whether a further statement must open the transaction on the primary, because repeating all would cost too much.
-    bool is_full() const { return statements_ >= kMaxStatements || messages_.size() >= kMaxBytes; }
+    bool is_full() const;
+    bool has_savepoint() const { return has(Kind::savepoint); }
+    bool sets_for_session() const { return has(Kind::session_setting); }
+    // Whether end() can commit. If a local value may hide a session's new value, only a server can report the latter.
+    bool can_commit() const { return !sets_for_session() || !has(Kind::local_setting); }
 
     // Call one of these for each statement of a read, after note_effects(). `types` and `values` are the ends of the
     // statement's Parse and Bind.
-    void note_query(Session &session, const Classification &what, std::string_view text);
-    void note_bind(Session &session, const Classification &what, std::string_view text, std::string_view types,
+    void note_query(Session &session, const StatementRef &statement, std::string_view text);
+    void note_bind(Session &session, const StatementRef &statement, std::string_view text, std::string_view types,
                    std::string_view values);
     // Keeps the settings among the first `completed` statements of the read.
     void end_read(size_t completed);
@@ -38,17 +49,25 @@ class LocalSettings {
     void repeat(Session &session);
     // Keeps the texts that the session parses from being shared, if a setting such as search_path has changed.
     void apply_parse_context(Session &session) const;
-    // Returns the ParameterStatus messages for the end of a transaction that has not opened on the primary.
-    std::string end(Session &session) const;
+    // Ends a transaction that has not opened on the primary. Returns the ParameterStatus messages for that.
+    std::string end(Session &session, bool commits) const;
 
   private:
-    static constexpr size_t kMaxStatements = 16;
-    static constexpr size_t kMaxBytes = 32768;
+    // `other` is a read in `sent_`. In `kept_`, it is a statement that has been undone or released, or that did so.
+    enum class Kind : uint8_t { other, local_setting, session_setting, savepoint, savepoint_end };
+    struct Statement {
+        Kind kind = Kind::other;
+        StatementRef statement;
+        std::string text;     // only of a session's setting
+        std::string messages; // Parse, Bind and Execute
+    };
+    bool has(Kind kind) const;
+    void keep(Statement next);
+    void end_savepoint(Statement command);
 
     ParameterSetRef reported_before_;
-    std::string messages_; // Parse, Bind and Execute of each kept statement
-    size_t statements_ = 0;
-    std::vector<std::string> sent_; // the same for each statement of the running read; empty if it sets nothing
+    std::vector<Statement> kept_;
+    std::vector<Statement> sent_; // each statement of the running read
     bool changes_parsing_ = false;
 };
 

@@ -1,6 +1,7 @@
 #include "child/state/statement_text.h"
 
 #include "child/protocol/wire.h"
+#include "common/json.h"
 #include "common/text.h"
 #include "sql/classifier.h"
 
@@ -31,16 +32,41 @@ bool is_plain_value(std::string_view value) {
            std::ranges::all_of(value, [](char c) { return c > ' ' && c <= '~' && c != '\\'; });
 }
 
-SetConfigCall bound_call(const SetConfigArguments &arguments, std::string_view bound) {
-    const auto value_of = [bound](const ConstantArgument &argument) {
-        return argument.parameter != 0 ? bound_value(bound, argument.parameter) : argument.literal;
-    };
-    const std::optional<std::string_view> name = value_of(arguments.name);
+std::optional<std::string_view> value_of(const ConstantArgument &argument, std::string_view bound) {
+    return argument.parameter != 0 ? bound_value(bound, argument.parameter) : argument.literal;
+}
+
+bool is_setting_name(std::string_view name) {
     constexpr size_t kLongest = 256;
-    if (!name || name->size() > kLongest || name->find('\0') != std::string_view::npos || !is_utf8(*name)) {
+    return name.size() <= kLongest && name.find('\0') == std::string_view::npos && is_utf8(name);
+}
+
+// Adds a call for each of SetConfigArguments::pairs, or one without a name if they cannot be read.
+void add_json_calls(std::string_view text, std::vector<SetConfigCall> &calls) {
+    constexpr size_t kLongest = 32768;
+    text.remove_prefix(text.starts_with('\1') ? 1 : 0); // the version byte of binary jsonb
+    const auto pairs = Json::parse(text.substr(0, kLongest));
+    if (!pairs) {
+        calls.emplace_back();
+        return;
+    }
+    const auto add = [&calls](std::string_view name) {
+        calls.push_back({.name = lower_case(is_setting_name(name) ? name : "")});
+    };
+    for (const Json &pair : pairs->elements()) {
+        add(pair.element(0).string().value_or(""));
+    }
+    for (const char *name : pairs->names()) {
+        add(name);
+    }
+}
+
+SetConfigCall bound_call(const SetConfigArguments &arguments, std::string_view bound) {
+    const std::optional<std::string_view> name = value_of(arguments.name, bound);
+    if (!name || !is_setting_name(*name)) {
         return {};
     }
-    const std::optional<std::string_view> value = value_of(arguments.value);
+    const std::optional<std::string_view> value = value_of(arguments.value, bound);
     SetConfigCall call{.name = lower_case(*name), .has_value = value.has_value()};
     if (arguments.is_whole_text && value && is_plain_value(*value) && is_plain_value(*name) &&
         name->find('.') != std::string_view::npos) {
@@ -68,7 +94,11 @@ std::vector<std::string> custom_settings_in_arguments(std::string_view text, std
 std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_view bound) {
     std::vector<SetConfigCall> calls;
     for (size_t at = 0; const auto arguments = next_set_config(text, at);) {
-        calls.push_back(bound_call(*arguments, bound));
+        if (arguments->pairs) {
+            add_json_calls(value_of(*arguments->pairs, bound).value_or(""), calls);
+        } else {
+            calls.push_back(bound_call(*arguments, bound));
+        }
     }
     return calls;
 }

@@ -112,6 +112,7 @@ inline constexpr uint32_t kMovesSequences = kSerialInsert | kPinSequence;
 // A statement with any of these may move a sequence, and so change what currval() and lastval() return.
 inline constexpr uint32_t kMayMoveSequences = kMovesSequences | kOpaque;
 
+enum class SavepointAction : uint8_t { define, release, roll_back };
 enum class TransactionAccess : uint8_t { unspecified, read_only, read_write };
 enum class TransactionIsolation : uint8_t {
     unspecified,
@@ -151,6 +152,7 @@ struct Classification {
     // statement ("" for ALL). For kind multiple, see only_deallocates().
     TransactionAccess access = TransactionAccess::unspecified;
     TransactionIsolation isolation = TransactionIsolation::unspecified;
+    SavepointAction savepoint_action = SavepointAction::define; // for kind savepoint; `name` is the savepoint
     RoutingHint hint = RoutingHint::none;
     uint16_t hint_node = 0;   // the node's number, if `hint` is RoutingHint::node
     bool hint_ticket = false; // the hint contains a ticket; hinted_ticket() returns it

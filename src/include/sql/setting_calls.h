@@ -34,7 +34,9 @@ struct ConstantArgument {
 };
 struct SetConfigArguments {
     ConstantArgument name;
-    ConstantArgument value;     // only how the argument begins; a literal with escapes counts as empty
+    ConstantArgument value; // only how the argument begins; a literal with escapes counts as empty
+    // If the call sets each pair of a JSON value locally: that value, [[name, value], …] or {name: value, …}.
+    std::optional<ConstantArgument> pairs = {};
     bool is_whole_text = false; // the text is SELECT set_config(name, value, false)
 };
 // Reads the next call of set_config() from position `at`, and advances `at`.

@@ -47,6 +47,13 @@ class CachedStatement {
     uint32_t verdict(const CatalogFacts &facts, uint32_t rules);
     void cache_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
 
+    // How many runs with a row limit go to the primary, because a result has exceeded it (child/reads/row_limits.h).
+    struct RowLimitPause {
+        uint16_t length = 0;
+        uint16_t left = 0;
+    };
+    RowLimitPause row_limit_pause;
+
     CachedStatement(const CachedStatement &) = delete;
     CachedStatement &operator=(const CachedStatement &) = delete;
 

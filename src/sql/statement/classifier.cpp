@@ -187,7 +187,14 @@ void StatementClassifier::transaction(const PgQuery__TransactionStmt &stmt) {
     case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_PREPARE: set_kind(StatementKind::prepare_transaction); break;
     case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_COMMIT_PREPARED:
     case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_ROLLBACK_PREPARED: set_kind(StatementKind::commit_prepared); break;
-    default: set_kind(StatementKind::savepoint); return;
+    default:
+        set_kind(StatementKind::savepoint);
+        what_.name = text_of(stmt.savepoint_name);
+        what_.savepoint_action =
+            stmt.kind == PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_SAVEPOINT ? SavepointAction::define
+            : stmt.kind == PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_RELEASE ? SavepointAction::release
+                                                                               : SavepointAction::roll_back;
+        return;
     }
     const bool begins = what_.kind == StatementKind::begin;
     what_.ends_transaction = what_.ends_transaction || !begins;

@@ -23,21 +23,44 @@ bool is_constant_argument(const PgQuery__Node *node) {
     return is_kind(node, PG_QUERY__NODE__NODE_A_CONST) || is_kind(node, PG_QUERY__NODE__NODE_PARAM_REF);
 }
 
-bool is_constant_set_config(const PgQuery__Node *target) {
-    const PgQuery__Node *value = target->res_target->val;
-    if (!is_kind(value, PG_QUERY__NODE__NODE_FUNC_CALL)) {
-        return false;
+// Also accepts a column, and column ->> constant. They are constant if the FROM clause is.
+bool is_repeatable_argument(const PgQuery__Node *node) {
+    if (is_kind(node, PG_QUERY__NODE__NODE_A_EXPR) && string_of(node->a_expr->name[0]) == "->>") {
+        return is_kind(node->a_expr->lexpr, PG_QUERY__NODE__NODE_COLUMN_REF) &&
+               is_constant_argument(node->a_expr->rexpr);
     }
-    const PgQuery__FuncCall &call = *value->func_call;
-    return string_of(call.funcname[call.n_funcname - 1]) == "set_config" &&
-           std::ranges::all_of(std::span(call.args, call.n_args), is_constant_argument);
+    return is_kind(node, PG_QUERY__NODE__NODE_COLUMN_REF) || is_constant_argument(node);
+}
+
+// Returns the name of the function if the node is a call with repeatable arguments.
+std::string_view repeatable_call(const PgQuery__Node *node) {
+    if (!is_kind(node, PG_QUERY__NODE__NODE_FUNC_CALL)) {
+        return {};
+    }
+    const PgQuery__FuncCall &call = *node->func_call;
+    return std::ranges::all_of(std::span(call.args, call.n_args), is_repeatable_argument)
+               ? string_of(call.funcname[call.n_funcname - 1])
+               : "";
+}
+
+bool is_constant_set_config(const PgQuery__Node *target) {
+    return repeatable_call(target->res_target->val) == "set_config";
+}
+
+// Whether an item of FROM lists the parts of a constant JSON value.
+bool is_constant_json(const PgQuery__Node *from) {
+    constexpr std::string_view kListing[] = {"json_array_elements", "jsonb_array_elements", "json_each_text",
+                                             "jsonb_each_text"};
+    return is_kind(from, PG_QUERY__NODE__NODE_RANGE_FUNCTION) && from->range_function->n_functions == 1 &&
+           std::ranges::count(kListing, repeatable_call(from->range_function->functions[0]->list->items[0])) != 0;
 }
 
 bool is_list_of_set_config(const PgQuery__SelectStmt &select) {
-    return select.n_target_list > 0 && select.n_from_clause == 0 && select.where_clause == nullptr &&
-           select.having_clause == nullptr && select.limit_count == nullptr && select.limit_offset == nullptr &&
-           select.with_clause == nullptr && select.n_sort_clause == 0 && select.n_group_clause == 0 &&
-           select.n_distinct_clause == 0 &&
+    return select.n_target_list > 0 &&
+           (select.n_from_clause == 0 || (select.n_from_clause == 1 && is_constant_json(select.from_clause[0]))) &&
+           select.where_clause == nullptr && select.having_clause == nullptr && select.limit_count == nullptr &&
+           select.limit_offset == nullptr && select.with_clause == nullptr && select.n_sort_clause == 0 &&
+           select.n_group_clause == 0 && select.n_distinct_clause == 0 &&
            std::ranges::all_of(std::span(select.target_list, select.n_target_list), is_constant_set_config);
 }
 

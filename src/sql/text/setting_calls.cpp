@@ -90,6 +90,24 @@ ConstantArgument take_constant(TokenReader &tokens) {
     return {.literal = {}, .parameter = text.starts_with('$') ? number_or_zero<size_t>(text.substr(1)) : 0};
 }
 
+// Reads the arguments of set_config() and what follows them, for SetConfigArguments::pairs.
+std::optional<ConstantArgument> take_json_pairs(TokenReader tokens) {
+    const bool of_object = tokens.take("key", ",", "value");
+    if (!of_object && !(tokens.next().is_name() && tokens.take("->>", "0", ",") && tokens.next().is_name() &&
+                        tokens.take("->>", "1"))) {
+        return std::nullopt;
+    }
+    if (!tokens.take(",", "true", ")", "from") ||
+        !(of_object ? tokens.next().is_any({"json_each_text", "jsonb_each_text"})
+                    : tokens.next().is_any({"json_array_elements", "jsonb_array_elements"})) ||
+        !tokens.take("(")) {
+        return std::nullopt;
+    }
+    const ConstantArgument pairs = take_constant(tokens);
+    return tokens.take(")") || tokens.take("::", "json", ")") || tokens.take("::", "jsonb", ")") ? std::optional(pairs)
+                                                                                                 : std::nullopt;
+}
+
 // Finds each SET, RESET, set_config() and update of pg_settings in a text of any language.
 class SettingReader {
   public:
@@ -353,6 +371,9 @@ std::optional<SetConfigArguments> next_set_config(std::string_view text, size_t 
         }
     } while (!take_parenthesis(tokens));
     const bool is_first = std::exchange(at, text.size() - tokens.rest().size()) == 0;
+    if (const std::string_view name = tokens.skip_space(); !name.empty() && TokenReader::is_word_part(name[0])) {
+        return SetConfigArguments{.name = {}, .value = {}, .pairs = take_json_pairs(tokens)};
+    }
     SetConfigArguments call{.name = take_constant(tokens), .value = {}};
     if (!tokens.take(",") && !tokens.take("::", "text", ",") && !tokens.take("::", "varchar", ",")) {
         return SetConfigArguments();
