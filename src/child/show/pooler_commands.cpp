@@ -300,6 +300,17 @@ PoolerCell explained_remedy(const CommandContext &context, CachedStatement &stat
     return trimmed(text).empty() ? std::nullopt : PoolerCell(visible(trimmed(text)));
 }
 
+// A table may count as changed only because another one was written. One commit gives both the same mark.
+std::string explained_origin(const CommandContext &context, TableKey table) {
+    if (table == kNoTable) {
+        return {};
+    }
+    const TableMarksShm &marks = context.worker.table_marks();
+    const std::string_view origin =
+        context.facts.origin_of_change(table, [&](TableKey other) { return marks.of(other) == marks.of(table); });
+    return origin.empty() ? std::string() : " (after a write to " + std::string(visible(origin)) + ")";
+}
+
 // Shows where the statement would go now. The choice is not kept, so a random choice may differ next time.
 PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     Worker &worker = context.worker;
@@ -319,7 +330,7 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     if (context.node >= 0) {
         route.node = context.node;
     }
-    const std::string reason = describe_reason(route, context.facts);
+    const std::string reason = describe_reason(route, context.facts) + explained_origin(context, route.table);
     const bool on_standby = route.node != worker.topology().primary();
     const PoolerCell remedy =
         explained_remedy(context, *statement, on_standby ? RouteReason::single : route.reason, probe.text.has_value());

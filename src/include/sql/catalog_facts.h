@@ -141,9 +141,11 @@ struct CatalogSnapshot {
     Index operators;
     Index types;
     Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
-    // For a relation with triggers or cascading foreign keys: from its index for writing, to the first of three indexes
+    // For a relation with triggers or cascading foreign keys: from its index for writing, to the first of four indexes
     // that have only the tables changed by each of kRowWrites.
     std::unordered_map<uint32_t, uint32_t> row_writes;
+    // From the same index, to the Classification::updated_columns that make an UPDATE a kUpdatesKey.
+    std::unordered_map<uint32_t, std::vector<uint32_t>> key_columns;
     // Functions that can be called like columns (row.name), keyed by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
 
@@ -326,6 +328,9 @@ class CatalogFacts {
     }
     // Returns "" if no table has this key, or if the table's name is not ASCII.
     std::string_view table_name(TableKey key) const;
+    // Returns a table from which a trigger, rule or foreign key leads to `changed`, or "". It considers the tables that
+    // `was_written` selects, and takes the one that changes the most tables. Looks at every relation.
+    std::string_view origin_of_change(TableKey changed, const std::function<bool(TableKey)> &was_written) const;
     // The key of a name's definition mark. A schema in the name is ignored.
     TableKey key_of(std::string_view name) const;
     // The keys of the marks that DDL for this name raises; see keys_for_use().
@@ -362,6 +367,7 @@ class CatalogFacts {
     std::vector<const CatalogUse *> uses_of_query(const Classification &what) const;
     uint32_t known_effects(const Classification &what) const;
     uint32_t unnamed_effects(const Classification &what) const;
+    bool may_update_key(const Classification &what, uint32_t writing) const;
     void add_changes_of_write(const Classification &what, const CatalogUse &writing, TableSet &changed) const;
     void add_tables_of_calls(const Classification &what, StatementTables &tables) const;
 

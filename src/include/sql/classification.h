@@ -129,9 +129,10 @@ enum class RoutingHint : uint8_t { none, primary, standby, node };
 // objects are roles, databases and tablespaces.
 enum class DdlScope : uint8_t { none, database, shared_objects, both };
 
-// The ways to write a table. The values are those of pg_trigger.tgtype.
-enum WriteKind : uint8_t { kInserts = 4, kDeletes = 8, kUpdates = 16, kWritesOtherwise = 32 };
-inline constexpr std::array kRowWrites{kInserts, kDeletes, kUpdates};
+// The ways to write a table. The values are those of pg_trigger.tgtype, except for kUpdatesKey. That is an UPDATE which
+// may change a column that a cascading foreign key refers to; only CatalogFacts can detect it.
+enum WriteKind : uint8_t { kInserts = 4, kDeletes = 8, kUpdates = 16, kWritesOtherwise = 32, kUpdatesKey = 64 };
+inline constexpr std::array kRowWrites{kInserts, kDeletes, kUpdates, kUpdatesKey};
 
 // One SET or RESET of a setting for the session. RESET ALL has the name "all", which does not cover the role.
 struct SettingChange {
@@ -212,6 +213,9 @@ struct Classification {
     std::vector<std::string> dropped;   // named by DROP … IF EXISTS; they may be temporary or may not exist
     // Those `temporary` tables that are dropped at commit and use no user-defined function, type or relation.
     std::vector<std::string> transient;
+    // attribute_hash() of each column that an UPDATE, a MERGE or an upsert sets. The hash is inverted if the column
+    // gets an equal value, as in ON CONFLICT (id) DO UPDATE SET id = excluded.id.
+    std::vector<uint32_t> updated_columns;
     uint8_t write_kinds = 0;            // WriteKind bits for `written`; 0 if they are not known
     bool has_lasting_temporary = false; // some statement has kPinTempObject without creating a `transient` table
     DdlScope ddl_scope = DdlScope::none;

@@ -529,6 +529,14 @@ void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTabl
     }
 }
 
+bool CatalogFacts::may_update_key(const Classification &what, uint32_t writing) const {
+    const auto keys = snapshot_.key_columns.find(writing);
+    // DDL since the snapshot may have renamed a key column.
+    return keys != snapshot_.key_columns.end() && !what.updated_columns.empty() &&
+           (is_newer(times_[writing].touched_us) ||
+            std::ranges::find_first_of(keys->second, what.updated_columns) != keys->second.end());
+}
+
 void CatalogFacts::add_changes_of_write(const Classification &what, const CatalogUse &writing,
                                         TableSet &changed) const {
     const auto by_kind = snapshot_.row_writes.find(static_cast<uint32_t>(&writing - snapshot_.uses.data()));
@@ -538,8 +546,9 @@ void CatalogFacts::add_changes_of_write(const Classification &what, const Catalo
         changed.add(writing.changed);
         return;
     }
+    const unsigned kinds = what.write_kinds | (may_update_key(what, by_kind->first) ? kUpdatesKey : 0);
     for (uint32_t i = 0; i < kRowWrites.size(); i++) {
-        if ((what.write_kinds & kRowWrites[i]) != 0) {
+        if ((kinds & kRowWrites[i]) != 0) {
             changed.add(snapshot_.uses[by_kind->second + i].changed);
         }
     }
@@ -632,6 +641,21 @@ void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTable
 std::string_view CatalogFacts::table_name(TableKey key) const {
     const auto known = snapshot_.table_names.find(in_any_schema(key));
     return known != snapshot_.table_names.end() ? std::string_view(known->second) : std::string_view();
+}
+
+std::string_view CatalogFacts::origin_of_change(TableKey changed,
+                                                const std::function<bool(TableKey)> &was_written) const {
+    std::string_view origin;
+    size_t most = 0;
+    for (const auto &[key, name] : snapshot_.table_names) {
+        const std::vector<TableKey> &reached = find(snapshot_.relations, name, kForWriting)->changed.keys();
+        if (key != in_any_schema(changed) && reached.size() > most &&
+            std::ranges::count(reached, in_any_schema(changed), in_any_schema) != 0 && was_written(key)) {
+            origin = name;
+            most = reached.size();
+        }
+    }
+    return origin;
 }
 
 } // namespace pgbalancer

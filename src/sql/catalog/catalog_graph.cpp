@@ -30,7 +30,6 @@ constexpr uint32_t kToReader = kToWriter | kOfRouting;
 // Fewer effects pass to a function from the names in its text, because a word there may mean something else.
 constexpr uint32_t kToBody = kOpaque | kDynamicQuery | kPinSequence | kOfRouting | kChangesRoles;
 constexpr uint32_t kToNamingFunction = kToBody | kByName | kResetsInside | kReadsSequenceState | kStaticDdl;
-constexpr uint32_t kToSharedName = ~uint32_t{0};
 
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
 constexpr uint32_t kOfSession = kLeavesState | kDynamicQuery | kMovesSequences;
@@ -196,6 +195,10 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_use(row.object, row.detail, number_or_zero<uint8_t>(row.text));
     } else if (row.kind == "inherits" && row.object.starts_with('r') && row.detail.starts_with('r')) {
         add_inheritance(row);
+    } else if (row.kind == "key") {
+        add_key_column(row, unescaped(row.name));
+    } else if (row.kind == "before") {
+        before_update_.emplace_back(vertex_of(row.object), vertex_of(row.detail));
     } else if (row.kind == "calls") {
         add_builtin_call(row);
     } else if (row.kind == "shows") {
@@ -302,6 +305,9 @@ void CatalogGraph::classify_last_function() {
             known->second = add_vertices(false);
         }
         edges_.push_back({known->second, function_->vertex, kOpaque | kRunsCode | kPinSequence | kOfRouting});
+    }
+    if (traits.trigger && traits.sql) {
+        note_trigger_columns(function_->vertex, function_->text);
     }
     if (!traits.compiled && !traits.system) {
         bodies_.emplace_back(function_->vertex, std::move(verdict));
@@ -480,38 +486,6 @@ void CatalogGraph::mark_tables() {
     }
 }
 
-// Makes CatalogSnapshot::row_writes. Only a statement's own write has a kind; the writes that it causes may be any.
-void CatalogGraph::split_row_writes() {
-    std::unordered_map<Vertex, Vertex> &split = snapshot_.row_writes;
-    const auto add = [&](Vertex writing) {
-        if (split.try_emplace(writing, static_cast<Vertex>(roles_.size())).second) {
-            roles_.resize(roles_.size() + kRowWrites.size(), kWrites);
-            snapshot_.uses.resize(roles_.size(), CatalogUse{.read = {}, .changed = snapshot_.uses[writing].changed});
-        }
-    };
-    const auto shares_split = [&](const Edge &edge) {
-        return edge.effects == kToSharedName && split.contains(edge.used);
-    };
-    for (const Edge &edge : edges_) {
-        if (edge.write_kinds != 0) {
-            add(edge.user);
-        }
-    }
-    for (const Edge &edge : edges_) {
-        if (shares_split(edge)) {
-            add(edge.user);
-        }
-    }
-    for (const Edge &edge : std::vector<Edge>(edges_)) {
-        for (Vertex i = 0; i < kRowWrites.size() && split.contains(edge.user); i++) {
-            if (edge.write_kinds == 0 || (edge.write_kinds & kRowWrites[i]) != 0) {
-                edges_.push_back(
-                    {split[edge.user] + i, shares_split(edge) ? split[edge.used] + i : edge.used, kNoEffect});
-            }
-        }
-    }
-}
-
 uint32_t CatalogGraph::effects_along(const Edge &edge) const {
     uint32_t effects = snapshot_.uses[edge.used].effects;
     if ((roles_[edge.used] & (kReads | kWrites)) == 0 && (effects & kSerialInsert) != 0) {
@@ -638,6 +612,7 @@ CatalogSnapshot CatalogGraph::finish() {
         note_mentions(function, verdict);
     }
     mark_tables();
+    find_hidden_key_changes();
     split_row_writes();
     std::vector<uint32_t> own_effects(roles_.size());
     std::ranges::transform(snapshot_.uses, own_effects.begin(), &CatalogUse::effects);

@@ -30,6 +30,9 @@ inline constexpr uint32_t kChangesRoles = kSetsRole; // reuses a bit that no cat
 // bit.
 inline constexpr uint32_t kDynamicQuery = kTransactionControl; // likewise
 
+// The effects that pass from an object to the vertex that stands for all objects of its name.
+inline constexpr uint32_t kToSharedName = ~uint32_t{0};
+
 // A function's properties, parsed from the space-separated words that the catalog query returns for it.
 struct FunctionTraits {
     explicit FunctionTraits(std::string_view words);
@@ -42,6 +45,7 @@ struct FunctionTraits {
     bool library = false;   // in C
     bool support = false;   // takes the type internal, so only the server can call it
     bool attribute = false; // can be called as row.name
+    bool trigger = false;
     bool in_extension = false;
     std::string_view extension; // empty also for an extension with an unusual name
 
@@ -125,7 +129,12 @@ class CatalogGraph {
     void note_name(std::string_view name, Vertex vertex, bool writing = false);
     void note_mentions(Vertex function, const FunctionEffects &verdict);
     void mark_tables();
+    // In row_writes.cpp.
+    void add_key_column(const CatalogRow &row, std::string_view name);
+    void note_trigger_columns(Vertex function, std::string_view text);
+    void find_hidden_key_changes();
     void split_row_writes();
+
     uint32_t effects_along(const Edge &edge) const;
     void propagate();
     void finish_effects();
@@ -137,11 +146,12 @@ class CatalogGraph {
 
     // Flags that describe a vertex for the later steps.
     enum Role : uint8_t {
-        kWrites = 1,    // writing a relation
-        kReads = 2,     // reading a relation
-        kChild = 4,     // a partition or child table
-        kStateless = 8, // a function that is trusted to leave nothing in the session, whatever it calls
-        kUnnamed = 16,  // the casts and operators of a type
+        kWrites = 1,          // writing a relation
+        kReads = 2,           // reading a relation
+        kChild = 4,           // a partition or child table
+        kStateless = 8,       // a function that is trusted to leave nothing in the session, whatever it calls
+        kUnnamed = 16,        // the casts and operators of a type
+        kHidesKeyChange = 32, // any UPDATE of the relation may change one of CatalogSnapshot::key_columns
     };
 
     uint32_t database_hash_;
@@ -159,6 +169,9 @@ class CatalogGraph {
     std::set<Vertex> reading_functions_; // see FunctionEffects::only_reads
     std::set<Vertex> unreadable_functions_;
     std::map<Vertex, std::string> signatures_;
+    std::vector<std::pair<Vertex, Vertex>> before_update_; // writing a table, and the function of such a trigger
+    std::map<Vertex, std::vector<uint32_t>>
+        trigger_columns_; // the columns that a trigger function may set, if they are known
 };
 
 } // namespace pgbalancer

@@ -16,6 +16,9 @@
 //   operator   o                                        yes
 //   type       t                                        yes
 //   uses       any     another object                                 WriteKind bits, if only these writes use it
+//   key        w       'generated', or 'exact' if equal a column that a foreign key with an ON UPDATE action refers to
+//                      values have the same bytes
+//   before     w       the f of a BEFORE UPDATE trigger for each row
 //   inherits   r       the parent's r
 //   calls      any     provolatile                      a builtin function in a stored expression
 //   shows      any                                      a system relation in a stored expression
@@ -54,6 +57,8 @@ SELECT 'functions', concat_ws(' ', count(*), sum(version::text::bigint), pg_rela
   coalesce((SELECT min(evtevent::text) FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'), '')
 FROM (SELECT xmin, 1255::oid, oid, oid FROM pg_proc WHERE oid >= 16384
   UNION ALL SELECT xmin, 1259::oid, tgrelid, tgconstrrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid BETWEEN 1646 AND 1653
+  UNION ALL SELECT (SELECT xmin FROM pg_attribute WHERE attrelid = confrelid AND attnum = number), 1259::oid, confrelid, confrelid
+    FROM (SELECT DISTINCT confrelid, unnest(confkey) AS number FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd')) k
   UNION ALL SELECT xmin, 1259::oid, inhrelid, inhparent FROM pg_inherits
   UNION ALL SELECT xmin, 1259::oid, ev_class, oid FROM pg_rewrite WHERE oid >= 16384
   UNION ALL SELECT xmin, 1259::oid, polrelid, oid FROM pg_policy
@@ -122,6 +127,7 @@ found(kind, object, detail, schema, name, text) AS (
            CASE WHEN p.prolang <= 13 THEN 'compiled'
                 WHEN (SELECT lanname IN ('sql', 'plpgsql') FROM pg_language WHERE oid = p.prolang) THEN 'sql' END,
            CASE WHEN p.oid < 16384 THEN 'system' END,
+           CASE WHEN p.prorettype = 'trigger'::regtype THEN 'trigger' END,
            CASE WHEN p.prolang = 13 THEN 'library' END,
            CASE WHEN 'internal'::regtype = ANY (p.proargtypes) THEN 'support' END,
            CASE WHEN p.pronargs >= 1 AND p.pronargs - p.pronargdefaults <= 1
@@ -178,8 +184,16 @@ found(kind, object, detail, schema, name, text) AS (
     FROM dependency WHERE refclassid = 'pg_class'::regclass
   UNION ALL
   SELECT 'uses', 'w' || confrelid, unnest(ARRAY['r' || conrelid, 'w' || conrelid]), 0, '',
-         (8 * (confdeltype IN ('c', 'n', 'd'))::int + 16 * (confupdtype IN ('c', 'n', 'd'))::int)::text
+         (8 * (confdeltype IN ('c', 'n', 'd'))::int + 64 * (confupdtype IN ('c', 'n', 'd'))::int)::text
     FROM pg_constraint WHERE contype = 'f' AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))
+  UNION ALL
+  -- The OIDs are those of the integers and uuid.
+  SELECT 'key', 'w' || confrelid,
+         CASE WHEN attgenerated <> '' THEN 'generated' WHEN atttypid IN (20, 21, 23, 2950) THEN 'exact' ELSE '' END, 0, attname, ''
+    FROM (SELECT DISTINCT confrelid, unnest(confkey) AS number FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd')) k,
+         LATERAL (SELECT attname, attgenerated, atttypid FROM pg_attribute WHERE attrelid = confrelid AND attnum = number OFFSET 0) a
+  UNION ALL
+  SELECT 'before', 'w' || tgrelid, 'f' || tgfoid, 0, '', '' FROM pg_trigger WHERE tgtype & 19 = 19
   UNION ALL
   SELECT 'inherits', 'r' || inhrelid, 'r' || inhparent, 0, '', ''
     FROM pg_inherits WHERE (SELECT relkind <> 'I' FROM pg_class WHERE oid = inhparent)

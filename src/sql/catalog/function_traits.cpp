@@ -267,6 +267,7 @@ FunctionTraits::FunctionTraits(std::string_view words) {
         library |= word == "library";
         support |= word == "support";
         attribute |= word == "attribute";
+        trigger |= word == "trigger";
         if (word.starts_with(kExtension)) {
             in_extension = true;
             extension = word.substr(kExtension.size());

@@ -558,6 +558,7 @@ void normalize(Classification &what) {
         sort_unique(*names);
     }
     sort_unique(what.attributes);
+    sort_unique(what.updated_columns);
     if (what.functions.size() + what.relations.size() + what.operators.size() + what.types.size() +
                 what.builtins.size() >
             kMaxNames ||

@@ -207,6 +207,13 @@ class Collector {
         } else if (type == &pg_query__merge_stmt__descriptor) {
             on_written(as<PgQuery__MergeStmt>(message).relation, kInserts | kUpdates | kDeletes);
             on_filled(as<PgQuery__MergeStmt>(message).relation);
+        } else if (type == &pg_query__merge_when_clause__descriptor) {
+            const auto &when = as<PgQuery__MergeWhenClause>(message);
+            on_updated(
+                {when.target_list, when.command_type == PG_QUERY__CMD_TYPE__CMD_UPDATE ? when.n_target_list : 0});
+        } else if (type == &pg_query__on_conflict_clause__descriptor) {
+            const auto &conflict = as<PgQuery__OnConflictClause>(message);
+            on_updated({conflict.target_list, conflict.n_target_list}, conflict.infer);
         } else if (type == &pg_query__common_table_expr__descriptor) {
             what_.queries.emplace_back(as<PgQuery__CommonTableExpr>(message).ctename);
         } else if (type == &pg_query__set_to_default__descriptor) {
@@ -248,6 +255,7 @@ class Collector {
     // An UPDATE of pg_settings acts as SET or RESET, because of that view's rule.
     void on_update(const PgQuery__UpdateStmt &update) {
         updated_ = update.relation;
+        on_updated({update.target_list, update.n_target_list});
         if (update.relation == nullptr || strcmp(update.relation->relname, "pg_settings") != 0) {
             return;
         }
@@ -257,6 +265,23 @@ class Collector {
                 what_.effects |= kResetsInside;
             }
         }
+    }
+    void on_updated(std::span<PgQuery__Node *const> targets, const PgQuery__InferClause *conflict = nullptr) {
+        for (const PgQuery__Node *target : targets) {
+            const uint32_t column = attribute_hash(text_of(target->res_target->name));
+            what_.updated_columns.push_back(
+                conflict != nullptr && sets_equal_value(*target->res_target, *conflict) ? ~column : column);
+        }
+    }
+    static bool sets_equal_value(const PgQuery__ResTarget &target, const PgQuery__InferClause &conflict) {
+        const std::string_view column = text_of(target.name);
+        const auto is_column = [column](const PgQuery__Node *part) {
+            return text_of(part->index_elem->name) == column;
+        };
+        return is_kind(target.val, PG_QUERY__NODE__NODE_COLUMN_REF) && target.val->column_ref->n_fields == 2 &&
+               string_of(target.val->column_ref->fields[0]) == "excluded" &&
+               string_of(target.val->column_ref->fields[1]) == column &&
+               std::ranges::any_of(std::span(conflict.index_elems, conflict.n_index_elems), is_column);
     }
     // Whether the node is the key word NULL or DEFAULT.
     static bool is_null(const PgQuery__Node *node) {

@@ -1,0 +1,118 @@
+// row_writes.cpp: the part of CatalogGraph that tells the kinds of write apart.
+//
+// A trigger or a foreign key acts only on some kinds of write. ON UPDATE CASCADE acts only if a *key column* changes,
+// which is a column that the foreign key refers to.
+#include "sql/catalog/catalog_graph.h"
+#include "sql/text/token_reader.h"
+
+#include <algorithm>
+#include <iterator>
+#include <unordered_map>
+
+namespace pgbalancer {
+
+namespace {
+
+// Returns the columns that a PL/pgSQL trigger function may change in the row that it returns, or nullopt for any.
+std::optional<std::vector<uint32_t>> assigned_columns(const std::vector<SqlToken> &tokens) {
+    const auto at = [&tokens](size_t i) { return i < tokens.size() ? tokens[i] : SqlToken(); };
+    const auto is_row = [](const SqlToken &token) {
+        return token.is_name() && (token.name() == "new" || token.name() == "old");
+    };
+    std::vector<uint32_t> columns;
+    bool in_targets = false; // of INTO, FOR, FOREACH or GET DIAGNOSTICS; the list may end earlier
+    for (size_t i = 0; i < tokens.size(); i++) {
+        if (at(i).is("return") && !((is_row(at(i + 1)) || at(i + 1).is("null")) && at(i + 2).is(";"))) {
+            return std::nullopt;
+        }
+        if (at(i).is("call")) { // a procedure can have output arguments
+            return std::nullopt;
+        }
+        in_targets = at(i).is_any({"into", "for", "foreach", "diagnostics"}) ||
+                     (in_targets && !at(i).is_any({";", "(", "from"}));
+        const bool is_assigned =
+            in_targets || at(i - 1).is_any({";", ".", "begin", "declare", "then", "else", "loop", ">>"});
+        if (is_assigned && is_row(at(i))) {
+            if (!at(i + 1).is(".") || !at(i + 2).is_name()) {
+                return std::nullopt;
+            }
+            columns.push_back(attribute_hash(at(i + 2).name()));
+        }
+    }
+    return columns;
+}
+
+} // namespace
+
+// A foreign key also cascades if the new value is equal but has other bytes, as 1.0 and 1.00 have.
+void CatalogGraph::add_key_column(const CatalogRow &row, std::string_view name) {
+    const Vertex writing = vertex_of(row.object);
+    std::vector<uint32_t> &columns = snapshot_.key_columns[writing];
+    columns.push_back(attribute_hash(name));
+    if (row.detail != "exact") {
+        columns.push_back(~attribute_hash(name));
+    }
+    roles_[writing] |= row.detail == "generated" ? kHidesKeyChange : 0;
+}
+
+void CatalogGraph::note_trigger_columns(Vertex function, std::string_view text) {
+    const auto tokens = all_tokens(text);
+    if (auto columns = tokens ? assigned_columns(*tokens) : std::nullopt) {
+        trigger_columns_[function] = std::move(*columns);
+    }
+}
+
+// Makes every UPDATE cascade if a key column is generated, or if a trigger may set one.
+void CatalogGraph::find_hidden_key_changes() {
+    for (const auto &[writing, function] : before_update_) {
+        const auto keys = snapshot_.key_columns.find(writing);
+        const auto assigned = trigger_columns_.find(function);
+        if (keys != snapshot_.key_columns.end() &&
+            (assigned == trigger_columns_.end() ||
+             std::ranges::find_first_of(keys->second, assigned->second) != keys->second.end())) {
+            roles_[writing] |= kHidesKeyChange;
+        }
+    }
+    for (Edge &edge : edges_) {
+        if ((edge.write_kinds & kUpdatesKey) != 0 && (roles_[edge.user] & kHidesKeyChange) != 0) {
+            edge.write_kinds |= kUpdates;
+        }
+    }
+}
+
+// Makes CatalogSnapshot::row_writes. Only a statement's own write has a kind; the writes that it causes may be any.
+void CatalogGraph::split_row_writes() {
+    std::unordered_map<Vertex, Vertex> &split = snapshot_.row_writes;
+    const auto add = [&](Vertex writing) {
+        if (split.try_emplace(writing, static_cast<Vertex>(roles_.size())).second) {
+            roles_.resize(roles_.size() + kRowWrites.size(), kWrites);
+            snapshot_.uses.resize(roles_.size(), CatalogUse{.read = {}, .changed = snapshot_.uses[writing].changed});
+        }
+    };
+    const auto shares_split = [&](const Edge &edge) {
+        return edge.effects == kToSharedName && split.contains(edge.used);
+    };
+    for (const Edge &edge : edges_) {
+        if (edge.write_kinds != 0) {
+            add(edge.user);
+        }
+    }
+    for (const Edge &edge : edges_) {
+        if (shares_split(edge)) {
+            add(edge.user);
+            std::vector<uint32_t> &columns = snapshot_.key_columns[edge.user];
+            std::ranges::copy(snapshot_.key_columns[edge.used], std::back_inserter(columns));
+            sort_unique(columns);
+        }
+    }
+    for (const Edge &edge : std::vector<Edge>(edges_)) {
+        for (Vertex i = 0; i < kRowWrites.size() && split.contains(edge.user); i++) {
+            if (edge.write_kinds == 0 || (edge.write_kinds & kRowWrites[i]) != 0) {
+                edges_.push_back(
+                    {split[edge.user] + i, shares_split(edge) ? split[edge.used] + i : edge.used, kNoEffect});
+            }
+        }
+    }
+}
+
+} // namespace pgbalancer
