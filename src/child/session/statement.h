@@ -21,11 +21,10 @@ namespace pgbalancer {
 class Session;
 struct CommandContext;
 
-// Whether a Query or Parse is buffered and classified. A larger one is streamed and assumed to do anything. The limit
-// for a Parse is higher, because only a copy of its text can prepare the statement on another connection.
-inline bool is_buffered(MessageHeader header) {
-    return header.total() <= (header.type == 'P' ? 16U << 20 : 256U << 10);
-}
+// Whether a Query or Parse is buffered and classified. A larger one is streamed and assumed to do anything, so it takes
+// all tables off the standbys. The limit for a Parse is higher, because only a copy of its text can prepare the
+// statement on another connection.
+inline bool is_buffered(MessageHeader header) { return header.total() <= (header.type == 'P' ? 16U << 20 : 4U << 20); }
 
 // The result of one step in handling a message.
 enum class Step : uint8_t {

@@ -223,7 +223,7 @@ def test_every_statement_of_a_query_is_counted(make_balancer, dbname):
 
         assert counted("INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)") == {"insert": 2}
         assert counted("UPDATE t SET n = 3; DELETE FROM t; SELECT 1; SELECT 2; SELECT 3") == {"update": 1, "delete": 1, "select": 3}
-        assert counted(f"SELECT '{'x' * 300000}'") == {"other": 1}  # too long to be read
+        assert counted(f"SELECT '{'x' * 4_300_000}'") == {"other": 1}  # too long to be read
 
 
 # What only an operation on a cluster, a standby (see test_rest_changes and test_bctl_operations), a server that hangs

@@ -660,7 +660,7 @@ def test_a_select_above_256_kib_causes_no_catalog_query(shared):
     """Such a text is passed on unread, so it does keep reads on the primary until the standby has caught up."""
     shared.new_queries()
     with shared.connect() as client:
-        assert route_of(client, f"{READ} WHERE '{'x' * 300_000}' <> ''") == ("primary", "unreadable")
+        assert route_of(client, f"{READ} WHERE '{'x' * 4_300_000}' <> ''") == ("primary", "unreadable")
     assert shared.new_queries() == 0
 
 

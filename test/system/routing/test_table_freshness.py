@@ -118,7 +118,7 @@ PARTITIONS = """
 CHILD = "CREATE TABLE @child () INHERITS (@a); INSERT INTO @child VALUES (5);"
 MANY = [f"@m{number}" for number in range(70)]
 LONG_NAME = "@" + "x" * 70
-TOO_LONG = " /* " + "x" * 300_000 + " */"
+TOO_LONG = " /* " + "x" * 4_300_000 + " */"
 SUPERUSER_ELSEWHERE = {"dbname": "elsewhere", "user": "postgres"}
 
 

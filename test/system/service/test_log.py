@@ -70,7 +70,7 @@ def test_each_batch_of_a_pipeline_has_its_own_line(make_balancer, dbname):
         + fe.extended("SELECT 2 AS second")
         + fe.sync(),
         "SELECT nothing": fe.extended("SELECT nothing") + fe.sync(),
-        "": fe.query(f"SELECT length('{'x' * 300000}')"),  # too long to be read
+        "": fe.query(f"SELECT length('{'x' * 4_300_000}')"),  # too long to be read
         "SELECT ? AS last": fe.query("SELECT 1 AS last"),
     }
     with connected(balancer, dbname, application_name="mine") as client:

@@ -154,7 +154,7 @@ class Scenario:
 
     def change_by_name(self, client):
         name, value = self.random.choice([*self.names[-2:], "work_mem"]), f"{self.random.randint(1, 9)}MB"
-        large = "/*" + " " * 300_000 + "*/"
+        large = "/*" + " " * 4_300_000 + "*/"
         pins_if_name_is_new = f"SELECT {large} 'set {name}', set_config('work_mem', '{value}', false)"
         choices = [
             (f"SET {name} = '{value}'", None),

@@ -356,7 +356,7 @@ def test_who_keeps_only_a_sequence_parts_from_it_when_others_wait(one_server, cl
         "SELECT last FROM numbered",
         "SELECT last_number()",
         "SELECT stable_number()",
-        pytest.param(f"SELECT lastval() /* {'x' * 300000} */", id="large"),
+        pytest.param(f"SELECT lastval() /* {'x' * 4_300_000} */", id="large"),
     ],
 )
 def test_no_hidden_question_is_answered_with_anothers_number(one_server, cluster, dbname, ask):

@@ -120,7 +120,7 @@ def test_a_deallocate_that_was_skipped_leaves_nothing_to_others(module_balancer,
 def test_a_custom_setting_in_a_large_query(module_balancer, same, text):
     same(
         module_balancer(num_init_children=1, max_pool=2),
-        query(text.format("x" * 300_000), "a"),
+        query(text.format("x" * 4_300_000), "a"),
         show("large.one", "b"),
         show("large.one", "a"),
     )
@@ -131,7 +131,7 @@ def test_more_custom_settings_than_are_kept_track_of(module_balancer, same):
     several = "; ".join(f"SET many.n{i} = ''" for i in range(200))
     replies = same(
         module_balancer(num_init_children=1, max_pool=4),
-        query(f"SELECT length('{several.replace(chr(39), '')}{'x' * 300_000}')", "d"),
+        query(f"SELECT length('{several.replace(chr(39), '')}{'x' * 4_300_000}')", "d"),
         query("SET early.one = '1'; SELECT 1", "a"),
         query(several, "c"),
         query("SET late.one = '42'; SELECT 1", "a"),

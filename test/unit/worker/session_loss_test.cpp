@@ -434,7 +434,7 @@ SCENE_TEST(a_transaction_begun_among_several_statements_fails_as_a_block) {
 
 // The client's next statements, which may be on their way, assume that a transaction is open or that none is.
 SCENE_TEST(the_status_after_a_loss_follows_the_statements_sent) {
-    const std::string large = "INSERT INTO t VALUES (1) /* deadly " + std::string(300000, 'x') + " */";
+    const std::string large = "INSERT INTO t VALUES (1) /* deadly " + std::string(4300000, 'x') + " */";
     const struct {
         std::string lost;
         const char *expected;
