@@ -1,5 +1,5 @@
-"""Transactions with SET LOCAL or set_config(…, true) read on a standby. Their settings hold for all of their statements, and
-for no other client. PostgreSQL is the oracle.
+"""Transactions with SET, set_config(…, true) or savepoints read on a standby. Their settings hold for all of their statements,
+and for no other client. PostgreSQL is the oracle.
 """
 
 import contextlib
@@ -29,6 +29,7 @@ GRANT ALL ON notes, visits, side.notes TO visitor;
 """
 READ = "SELECT tenant FROM notes ORDER BY 1"
 SET_CONFIG = "SELECT set_config($1, $2, true)"
+SET_PAIRS = "select set_config(el->>0, el->>1, true) from json_array_elements($1::json) el"
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +60,10 @@ BEGINNINGS = {
     "bound names": [batch((SET_CONFIG, "role", "visitor"), (SET_CONFIG, "app.tenant", "a"))],
     "one list": [batch(("select set_config('search_path', $1, true), set_config('role', $2, true), set_config($3, $4, true)",
                         "public", "visitor", "app.tenant", "a"))],
+    "json pairs": [batch((SET_PAIRS, '[["role", "visitor"], ["app.tenant", "a"]]'))],
+    "json object": [fe.query("""SELECT set_config(key, value, true) FROM json_each_text('{"role": "visitor", "app.tenant": "a"}')""")],
+    "savepoints": [*map(fe.query, ["SAVEPOINT s", "SET LOCAL ROLE visitor; SET LOCAL app.tenant = a", "RELEASE s",
+                                   "SAVEPOINT s; SET LOCAL app.tenant = b", "ROLLBACK TO s"])],
     "read only": [fe.query("SET TRANSACTION READ ONLY"), fe.query("SET LOCAL ROLE visitor; SET LOCAL app.tenant = a")],
 }  # fmt: skip
 
@@ -105,6 +110,23 @@ def test_with_share_a_setting_that_began_as_local_stays_with_its_session(session
         assert [other.value(shown), client.value(shown)] == [default, "Asia/Tokyo"]
 
 
+@pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_a_path_that_is_set_before_each_statement_lasts_after_a_commit(target, client, end, writes):
+    """django-tenants sends this."""
+    client.rows("BEGIN")
+    for number in range(20):
+        for sql in f"SAVEPOINT s{number}", READ, f"RELEASE SAVEPOINT s{number}":
+            client.rows("SET search_path = 'side','public'")
+            assert read(client, fe.query(sql)) == Read([[b"side"]] * (sql == READ), "standby", "balanced")
+    client.rows("INSERT INTO visits VALUES ('a')" if writes else "")
+    client.rows(end)
+    with connected(target, DBNAME) as other:
+        for sql in READ, f"/*+ pgbalancer: primary */ {READ}":
+            assert other.rows(sql) == [[b"a"], [b"b"]]
+            assert client.rows(sql) == ([[b"side"]] if end == "COMMIT" else [[b"a"], [b"b"]])
+
+
 def test_explain_route_knows_a_whole_transaction_in_one_query(client):
     assert client.rows("EXPLAIN ROUTE " + "; ".join(WHOLE))[0][3:5] == [b"standby", b"balanced"]
 
@@ -113,6 +135,7 @@ def test_explain_route_knows_a_whole_transaction_in_one_query(client):
     "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", "SET TRANSACTION READ WRITE", "SET LOCAL client_encoding = LATIN1",
     "SELECT set_config('app.tenant', random()::text, true)", "SELECT set_config('app.tenant', tenant, true) FROM notes",
     "SELECT set_config('idle_in_transaction_session_timeout', '1h', true)", "SELECT set_config('app.tenant', 'now'::time::text, true)",
+    SET_PAIRS.replace("$1", """'[["app.tenant", "a"], ["transaction_read_only", "on"]]'"""), "SET app.tenant = 'a'", "SET ROLE visitor",
 ])  # fmt: skip
 def test_a_setting_that_cannot_be_repeated_opens_the_transaction_on_the_primary(client, sql):
     client.rows("BEGIN")
@@ -187,18 +210,23 @@ def random_statement(rng):
         ("SET LOCAL ROLE visitor",), ("SET LOCAL ROLE app",), (f"SET LOCAL app.tenant = '{tenant}'",), (SET_CONFIG, "app.tenant", tenant),
         ("SET LOCAL search_path = side, public",), (SET_CONFIG, "TimeZone", rng.choice(["Asia/Tokyo", "Europe/Oslo"])),
         (f"SELECT set_config('application_name', '{tenant}', true)",), ("SET TRANSACTION READ ONLY",),
+        (SET_PAIRS, f'[["app.tenant", "{tenant}"], ["role", "visitor"]]'), (f"SET application_name = 'kept {tenant}'",),
+        (f"SET search_path = {rng.choice(['side, public', 'public'])}",), *[(f"SAVEPOINT {rng.choice('sst')}",)] * 3,
     ]  # fmt: skip
     reads = [(READ,), ("SELECT current_user, nullif(tenant(), ''), to_timestamp(0)",), ("SHOW search_path",)]
     others = [
         ("INSERT INTO visits VALUES (nullif(tenant(), '')) RETURNING *, current_user",), ("SHOW work_mem",), ("SELECT 1 / 0",),
-        ("SET LOCAL ROLE nobody",), ("SET TRANSACTION READ WRITE",), ("SAVEPOINT s",), ("ROLLBACK TO s",), ("COMMIT AND CHAIN",),
+        ("SET LOCAL ROLE nobody",), ("SET TRANSACTION READ WRITE",), ("COMMIT AND CHAIN",),
+        *[(f"{rng.choice(['RELEASE', 'ROLLBACK TO'])} {rng.choice('sst')}",)] * 6,
     ]  # fmt: skip
-    return rng.choice(rng.choices([settings, reads, others], [5, 6, 1])[0])
+    return rng.choice(rng.choices([settings, reads, others], [6, 6, 2])[0])
 
 
 def random_request(rng, status):
     if status == b"I" and rng.random() < 0.6:
         return fe.query(rng.choice(["BEGIN", "BEGIN", "BEGIN READ ONLY", READ]))
+    if status == b"E" and rng.random() < 0.3:
+        return rng.choice([fe.query("ROLLBACK TO s"), batch(("ROLLBACK TO s",))])
     if status != b"I" and rng.random() < (0.7 if status == b"E" else 0.15):
         end = rng.choice(["COMMIT", "COMMIT", "ROLLBACK", "ROLLBACK AND CHAIN"])
         return rng.choice([fe.query(end), batch((end,))])

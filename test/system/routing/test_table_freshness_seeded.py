@@ -45,6 +45,7 @@ class Schema:
         self.materialized = []
         self.replaceable = []  # views and functions that read, each with the sources that are older
         self.hidden = []  # tables whose name also exists in the schema tenant
+        self.referenced = []  # by a foreign key
         self.count = 0
 
     def name(self, prefix):
@@ -77,6 +78,7 @@ class Schema:
 
     def foreign_key(self):
         parent, child = (self.families[number][0] for number in self.two_numbers())
+        self.referenced.append(parent)
         on_delete, on_update = self.random.choices(["CASCADE", "SET NULL", "NO ACTION"], k=2)
         return f"ALTER TABLE {child} ADD FOREIGN KEY (ref) REFERENCES {parent} ON DELETE {on_delete} ON UPDATE {on_update}"
 
@@ -89,6 +91,14 @@ class Schema:
                      AS $$ BEGIN UPDATE {target} SET v = v + 1 WHERE id IN (1, {KEYS - 1}); RETURN NULL; END $$;
                    CREATE {kind} TRIGGER fires{self.count} AFTER {events} ON {on} {kind and "INITIALLY DEFERRED"}
                      FOR EACH {each} EXECUTE FUNCTION {function}()"""
+
+    def row_trigger(self):
+        """Changes a column that the UPDATE may not name, in a table that a foreign key refers to."""
+        function, column = self.name("sets"), self.random.choice(["id", "v"])
+        return f"""CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql
+                     AS $$ BEGIN IF NEW.id % 1000 = {KEYS - 2} THEN NEW.{column} := NEW.{column} + 1000; END IF; RETURN NEW; END $$;
+                   CREATE TRIGGER sets{self.count} BEFORE UPDATE ON {self.random.choice(self.referenced)}
+                     FOR EACH ROW EXECUTE FUNCTION {function}()"""
 
     def policy(self):
         source, on = map(self.member, self.two_numbers())
@@ -150,7 +160,7 @@ class Schema:
         makers += [self.materialized_view]
         self.random.shuffle(makers)
         first = ["CREATE SCHEMA side; CREATE TYPE shape AS (id int, ref int, v int); CREATE TABLE resting ()"]
-        return first + [make() for make in [self.table] * TABLES + makers + [self.policy, self.tenant]]
+        return first + [make() for make in [self.table] * TABLES + makers + [self.row_trigger, self.policy, self.tenant]]
 
     def ddl(self):
         """A statement that may fail, and adds no name that later statements would use."""
@@ -176,6 +186,9 @@ class Schema:
         choices = [change] * 6 + [self.random.choice(self.routines)] * 3
         choices += [f"WITH w AS ({change} RETURNING id) SELECT count(*) FROM w", f"EXPLAIN ANALYZE {change}"]
         choices += [f"DO $$ BEGIN {change}; {other}; END $$"]
+        upsert = f"INSERT INTO {self.random.choice(self.referenced)} VALUES ({self.random.randrange(KEYS // 2, KEYS)}, NULL, 1)"
+        choices += [f"{upsert} ON CONFLICT (id) DO UPDATE SET v = 7, id = excluded.id{more}" for more in ("", " + 50")]
+        choices += [f"{change} /* {'x' * 300_000} */"]
         if postgres_major() >= 15:
             choices.append(f"MERGE INTO {self.member()} t USING (VALUES (1), (20)) s(i) ON id = i WHEN MATCHED THEN UPDATE SET v = v + 1")
         return self.random.choice(choices)
@@ -203,7 +216,7 @@ class Scenario:
         self.standby_is_late = False
 
     def note(self, client, text):
-        self.history.append(f"{self.clients.index(client)}: {text}")
+        self.history.append(f"{self.clients.index(client)}: {text[:2000]}")
 
     def idle_client(self):
         return self.random.choice([client for client in self.clients if client not in self.in_block])
@@ -250,6 +263,25 @@ class Scenario:
         client.ask(fe.close_statement("local"), fe.extended("COMMIT"), fe.sync())
         return result
 
+    def compare_in_transaction(self):
+        """One transaction reads several times, as drivers and ORMs send it. Other clients commit meanwhile."""
+        client = self.idle_client()
+        path = self.paths.get(client, "public")
+        self.run(client, "BEGIN")
+        self.in_block.append(client)
+        for _ in range(10):
+            if self.random.random() < 0.4:
+                path = self.random.choice(PATHS)
+                pairs = f"""SELECT set_config(p->>0, p->>1, true) FROM json_array_elements('[["search_path", "{path}"]]') p"""
+                assert self.run(client, "SAVEPOINT s", self.random.choice([f"SET search_path = {path}", pairs]))
+            if self.random.random() < 0.2:
+                self.write()
+            sql, portal, limit = self.schema.read(), self.random.choice(["", "", "p"]), self.random.choice([0, 1, 5])
+            self.note(client, f"{portal=}, {limit=}: {sql}")
+            messages = [fe.parse("", sql), fe.bind(portal), fe.execute(portal, limit), fe.close_portal(portal), fe.sync()]
+            self.check(read(client, self.random.choice([b"", fe.flush()]).join(messages)), sql, path)
+        self.end(client, "ROLLBACK")
+
     def compare(self):
         client, sql = self.idle_client(), self.schema.read()
         if (earlier := [text for owner, text in self.named if owner is client and text.startswith("SELECT (")]) and self.reads % 3 == 0:
@@ -260,6 +292,9 @@ class Scenario:
             result = self.read_under_local_path(client, sql, path := self.random.choice(PATHS))
         else:
             result = read(client, *self.messages(client, [sql]))
+        self.check(result, sql, path)
+
+    def check(self, result, sql, path):
         self.oracle.rows(f"SET search_path = {path}")
         self.history[-1] += f" -- {result.role}, {result.reason}"
         assert result.answer == self.oracle.rows(sql), f"a stale read: {self.history[-1]}"
@@ -359,7 +394,7 @@ class Scenario:
         self.open = lambda worker: sessions.open(workers[worker], self.dbname, lock_timeout="20ms")
         self.clients = [self.open(number % 2) for number in range(CLIENTS)]
         weights = {self.write: 20, self.commit_unanswered: 5, self.copy: 2, self.begin: 5, self.end: 6, self.empty: 0.5}
-        weights[self.change_paths] = 6
+        weights |= {self.change_paths: 6, self.compare_in_transaction: 8}
         with_ddl = self.random.sample(range(ROUNDS), 2)
         for number in range(ROUNDS):
             if number in with_ddl:

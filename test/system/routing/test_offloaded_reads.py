@@ -1,0 +1,216 @@
+"""Reads as ORMs and drivers send them reach a standby that lags, and get the answers of PostgreSQL."""
+
+import asyncio
+import random
+
+import asyncpg
+import pytest
+
+from support import frontend as fe
+from support.balancer import PgBalancer
+from support.freshness import SETTINGS, Read, answer_in, await_standby, catch_up, pause_replay, read
+from support.paths import postgres_major
+from support.raw_client import connected
+
+pytestmark = pytest.mark.pooler_only
+
+DBNAME = "offload"
+TRIGGER = """CREATE FUNCTION {0}() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN %s; END $$;
+             CREATE TRIGGER t BEFORE UPDATE ON {0} FOR EACH ROW EXECUTE FUNCTION {0}()"""
+PARENTS = {  # the type of the key, and further definitions
+    "plain": ("int", ""),
+    "renamed": ("int", ""),
+    "scaled": ("numeric", ""),
+    "computed": ("int GENERATED ALWAYS AS (n + 1) STORED", ""),
+    "stamped": ("int", TRIGGER % "IF NEW IS DISTINCT FROM OLD THEN NEW.n := NEW.id; END IF; RETURN NEW"),
+    "assigned": ("int", TRIGGER % "NEW.id = NEW.id + 1; RETURN NEW"),
+    "selected": ("int", TRIGGER % "SELECT 1, OLD.id + 1 INTO NEW.n, NEW.id; RETURN NEW"),
+    "replaced": ("int", TRIGGER % "r := NEW; r.id := r.id + 1; RETURN r"),
+}
+SCHEMA = """
+CREATE TABLE items AS SELECT generate_series(1, 300) AS id;
+CREATE TABLE visits (note text);
+CREATE FUNCTION visit() RETURNS int LANGUAGE sql AS $$ INSERT INTO visits VALUES ('hidden') RETURNING 1 $$;
+CREATE FUNCTION run(q text) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN EXECUTE q; RETURN 1; END $$;
+""" + "".join(
+    f"""CREATE TABLE {name} (id {key} {"" if "STORED" in key else "DEFAULT 1"} PRIMARY KEY, n int); INSERT INTO {name} (n) VALUES (0);
+        CREATE TABLE {name}_child (id {key.split()[0]} REFERENCES {name} ON UPDATE CASCADE); INSERT INTO {name}_child VALUES (1);
+        {more.format(name)};"""
+    for name, (key, more) in PARENTS.items()
+)
+READ = "SELECT id FROM items WHERE id <= 3 ORDER BY 1"
+ON_STANDBY = Read([[b"1"], [b"2"], [b"3"]], "standby", "balanced")
+
+
+@pytest.fixture(scope="module")
+def target(session_directory, pair):
+    pair.primary.query(f"CREATE DATABASE {DBNAME} OWNER app")
+    pair.primary.query(SCHEMA, dbname=DBNAME, user="app")
+    pair.await_replay()
+    balancer = PgBalancer(session_directory, pair, **SETTINGS | {"num_init_children": 1})
+    yield balancer
+    balancer.stop()
+
+
+@pytest.fixture
+def client(target, pair):
+    """The standby has all earlier writes, and replays no further one."""
+    with connected(target, DBNAME, options="-c pgbalancer.report_route=on") as client:
+        catch_up(pair.primary, pair.standbys[0], client)
+        await_standby(client, READ)
+        pause_replay(pair.standbys[0])
+        yield client
+    pair.standbys[0].query("SELECT pg_wal_replay_resume()")
+
+
+@pytest.fixture
+def oracle(target, pair):
+    with connected(pair.primary, DBNAME) as oracle:
+        yield oracle
+
+
+def limited(sql, portal, rows):
+    return fe.parse("", sql) + fe.bind(portal) + fe.describe_portal(portal) + fe.execute(portal, rows) + fe.sync()
+
+
+# Busy tables
+
+
+@pytest.mark.parametrize("begin", ["BEGIN", "BEGIN; SET LOCAL app.tenant = 'a'", "BEGIN; SAVEPOINT s"])
+def test_a_busy_table_takes_only_its_own_read_to_the_primary(client, oracle, begin):
+    count = "SELECT count(*) FROM visits"
+    client.rows("INSERT INTO visits VALUES ('busy')")
+    client.rows(begin)
+    for request in fe.query(count), fe.extended(count) + fe.sync(), limited(count, "", 1):
+        assert read(client, request) == Read(oracle.rows(count), "primary", "read your writes: visits")
+        assert read(client, fe.query(READ)) == ON_STANDBY
+    client.rows("INSERT INTO visits VALUES ('undone')")
+    client.rows("ROLLBACK")
+    assert oracle.rows(f"{count} WHERE note = 'undone'") == [[b"0"]]
+
+
+def test_a_hidden_write_in_a_read_of_a_busy_table_is_rolled_back(client, oracle):
+    for sql in "INSERT INTO visits VALUES ('busy')", "BEGIN", "SELECT run('SELECT visit()') FROM visits", "ROLLBACK":
+        client.rows(sql)
+    assert oracle.rows("SELECT FROM visits WHERE note = 'hidden'") == []
+
+
+@pytest.mark.parametrize("rows", [["('some text')"], ["(NULL)", "('some text'::text)"]], ids=["equal rows", "different rows"])
+def test_a_large_insert_holds_only_its_table(client, rows):
+    client.rows("INSERT INTO visits VALUES " + ", ".join(rows * 25_000))
+    assert read(client, fe.query(READ)) == ON_STANDBY
+    assert read(client, fe.query("SELECT count(*) FROM visits")).reason == "read your writes: visits"
+    client.rows("TRUNCATE visits")
+
+
+# ON UPDATE CASCADE
+
+UPSERT = "INSERT INTO {0} SELECT id * 1.0, 5 FROM {0} ON CONFLICT (id) DO UPDATE SET n = excluded.n, id = excluded.id"
+MERGE = "MERGE INTO {0} USING (VALUES (1)) v ON true WHEN MATCHED THEN UPDATE SET "
+OTHER_COLUMN = "UPDATE {0} SET n = n + 1 WHERE id > 0"
+
+
+@pytest.mark.parametrize("parent, sql, cascades", [
+    ("plain", OTHER_COLUMN, False), ("plain", UPSERT, False), ("stamped", OTHER_COLUMN, False),
+    ("plain", "UPDATE {0} SET (n, id) = (1, id + 1)", True), ("plain", UPSERT + " + 1", True), ("scaled", UPSERT, True),
+    *[(parent, OTHER_COLUMN, True) for parent in ("computed", "assigned", "selected", "replaced")],
+    *[("plain", MERGE + "n = 1", False), ("plain", MERGE + "id = id + 1", True)] * (postgres_major() >= 15),
+])  # fmt: skip
+def test_an_update_holds_child_tables_only_if_it_can_change_their_key(client, oracle, parent, sql, cascades):
+    before = oracle.rows(child := f"TABLE {parent}_child")
+    client.rows(sql.format(parent))
+    result = read(client, fe.query(child))
+    assert (result.answer, result.answer != before, result.role == "primary") == (oracle.rows(child), cascades, cascades)
+    reason = f"read your writes: {parent}_child (after a write to {parent})" if cascades else "balanced"
+    assert client.rows(f"EXPLAIN ROUTE {child}")[0][4].decode() == reason
+
+
+@pytest.mark.parametrize("first, last", [("BEGIN", "COMMIT"), ("SELECT", "SELECT")])
+def test_an_update_of_a_renamed_key_holds_the_child_table(client, oracle, first, last):
+    old = oracle.value("SELECT attname FROM pg_attribute WHERE attrelid = 'renamed'::regclass AND attnum = 1")
+    for sql in first, f"ALTER TABLE renamed RENAME {old} TO {old}x", f"UPDATE renamed SET {old}x = {old}x + 1", last:
+        client.rows(sql)
+    assert client.rows("TABLE renamed_child") == oracle.rows("TABLE renamed_child")
+
+
+# Portals
+
+REQUESTS = {
+    "fetch size": limited(READ, "c1", 500),
+    "max rows": limited(READ, "", 2000),
+    "as many rows as the limit": limited(READ, "", 3),
+    "named portal": fe.extended(READ, portal="p") + fe.close_portal("p") + fe.sync(),
+    "flush": fe.flush().join([fe.parse("", READ), fe.bind(), fe.execute(), fe.sync()]),
+}
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN", "BEGIN; SET LOCAL app.tenant = 'a'"])
+@pytest.mark.parametrize("name", REQUESTS)
+def test_a_complete_result_comes_from_the_standby(client, name, begin):
+    client.rows(begin)
+    assert read(client, REQUESTS[name]) == ON_STANDBY
+    assert read(client, fe.query(READ)) == ON_STANDBY
+
+
+def test_fetchrow_of_asyncpg_reads_on_the_standby(target, client):
+    async def run():
+        login = {name: target.parameters()[name] for name in ("host", "port", "user")}
+        settings = {"pgbalancer.report_route": "on"}
+        connection = await asyncpg.connect(**login, database=DBNAME, server_settings=settings)
+        async with connection.transaction():
+            for number in 1, 2:
+                assert tuple(await connection.fetchrow("SELECT id FROM items WHERE id = $1", number)) == (number,)
+                assert getattr(connection.get_settings(), "pgbalancer.node_role") == "standby"
+        await connection.close()
+
+    asyncio.run(run())
+
+
+def test_a_statement_that_has_exceeded_its_limit_goes_to_the_primary_at_once(client):
+    for reason in "retried", "batch":
+        client.rows("BEGIN")
+        assert read(client, limited("SELECT id AS exceeding FROM items ORDER BY 1", "c1", 2)) == Read([[b"1"], [b"2"]], "primary", reason)
+        assert answer_in(client.ask(fe.execute("c1", 1), fe.sync())) == [[b"3"]]
+        client.rows("COMMIT")
+
+
+def test_the_first_row_does_not_wait_for_the_end_of_a_slow_read(client):
+    client.rows("BEGIN")
+    endless = "SELECT n FROM (SELECT generate_series(1, 1e12) AS n) numbers WHERE n = 1"
+    assert read(client, limited(endless, "", 1)) == Read([[b"1"]], "primary", "retried")
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 30))])
+def test_random_row_limits_get_the_replies_of_postgresql(client, oracle, seed):
+    rng, on_standby = random.Random(seed), 0
+
+    def compare(request):
+        print(request)  # shown if the test has failed
+        ours, expected = ([(m.kind, m.payload) for m in each.ask(request) if m.kind != b"S"] for each in (client, oracle))
+        assert ours == expected
+        return (b"s", b"") in expected
+
+    for number in range(150):
+        compare(fe.query(rng.choice(["BEGIN", "BEGIN", "BEGIN; SET LOCAL app.tenant = 'a'"])))
+        size, portal = rng.choice([0, 1, 1, 2, 3, 5, 101, 300]), rng.choice(["", "", "c1"])
+        column = rng.choice(["id"] * 5 + ["1 / (id - 2)", "repeat('x', 1000)", "repeat('x', 1100000 * (id = 2)::int)"])
+        sql = f"SELECT {column} AS c{seed}_{number} FROM items WHERE id <= {size}" if rng.random() < 0.95 else "SHOW search_path"
+        is_suspended = compare(rng.choice([b"", fe.extended(READ)]) + limited(sql, portal, rng.choice([1, 1, 2, 3, 500])))
+        on_standby += client.parameters["pgbalancer.node_role"] == "standby"
+        while is_suspended and rng.random() < 0.8:
+            between = [b""] * 4 + [fe.close_portal(portal), fe.extended("LOCK visits IN ROW SHARE MODE", portal="w") + fe.close_portal("w")]
+            is_suspended = compare(rng.choice(between) + fe.execute(portal, rng.choice([0, 1, 2])) + fe.sync())
+        compare(fe.query("ROLLBACK"))
+    assert on_standby > 50
+
+
+# Objects that the standby lacks
+
+
+def test_a_role_that_the_standby_lacks_is_set_on_the_primary(client, pair):
+    pair.primary.query("CREATE ROLE newcomer ROLE app")
+    for sql in "SET LOCAL ROLE newcomer", "SELECT set_config('role', 'newcomer', true)":
+        client.rows("BEGIN")
+        assert read(client, fe.query(sql)).reason == "retried"
+        assert client.value("SELECT current_user") == "newcomer"
+        client.rows("COMMIT")
