@@ -23,6 +23,7 @@ BESIDE_DDL_THROUGHPUT, BESIDE_DDL_ON_STANDBY = 0.8, 0.9  # of the reads of other
 MIGRATION_CELLS = ("migration-open", "migration-triggers", "migration-prepared", "migration-tenants")
 MIGRATION_THROUGHPUT = 0.8  # × the rate before the migration
 MIXED_ON_STANDBY, POSITIONS_CORE_SHARE, STANDBYS_GAIN = 0.9, 0.03, 2.4
+SHOP_ON_STANDBY = 0.9  # of the reads of tables that were not just written
 EQUAL = 0.05  # a difference from pgbouncer that counts as none
 SHAPES_THROUGHPUT, STATE_THROUGHPUT = 0.95, 0.8  # × pgbouncer's
 FIRST_SIGHT_CPU = 1 / 3  # × that of the earlier pgbalancer
@@ -321,6 +322,21 @@ def freshness_verdicts(run: dict) -> list[Verdict]:
         verdict("mixed-share", f"position queries take ≤ {POSITIONS_CORE_SHARE:.0%} of a server's core", positions, POSITIONS_CORE_SHARE),
         verdict("mixed-capacity", f"throughput with two standbys: ≥ {STANDBYS_GAIN} ×", gain, -STANDBYS_GAIN),
         *map(migration, MIGRATION_CELLS),
+    ]
+
+
+def shop_verdicts(run: dict) -> list[Verdict]:
+    """`run` has the rows of the shop's cells. No target is met if a cell ended with an error."""
+    share = f"reads of tables not just written on the standby, with the primary's weight at 0: ≥ {SHOP_ON_STANDBY:.0%}"
+    fresh = "no stale read"
+    own = [row for row in run["rows"] if row["proxy"] == "pgbalancer"]
+    if not own:
+        return [Verdict(target, None, "not measured") for target in (share, fresh)]
+    least, cell = min((row["quiet_on_standby"], row["cell"]) for row in own if row["primary_weight"] == 0)
+    stale, checked = (sum(row[name] for row in own) for name in ("stale", "checked"))
+    return [
+        Verdict(share, least >= SHOP_ON_STANDBY and not run["unavailable"], f"least {least:.1%} ({cell})"),
+        Verdict(fresh, stale == 0 and not run["unavailable"], f"{stale} of {checked}"),
     ]
 
 

@@ -10,9 +10,10 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import chart  # noqa: E402
+import shop_logs  # noqa: E402
 from crowd import Client, error_text, first_value, message  # noqa: E402
 from figures import Samples, cpu_verdict, freshness_verdicts, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
-from figures import application_verdicts  # noqa: E402
+from figures import application_verdicts, shop_verdicts  # noqa: E402
 from throughput import PgbenchFailed, parse_pgbench  # noqa: E402
 
 CELLS = [f"{protocol}-{clients}" for protocol in ("simple", "extended", "prepared") for clients in (16, 48)]
@@ -147,6 +148,33 @@ class OtherTargets(unittest.TestCase):
         self.assertEqual(passed(0, 0.95, 1200, 0.05), [True] * 4)
         self.assertEqual(passed(1, 0.94, 1210, 0.051), [False] * 4)
         self.assertEqual(passed(0, 1, 100, 0, **{"fresh-share": "error"}), [True, False, True, True])
+
+    def test_the_shop(self):
+        def passed(share, stale, **unavailable):
+            own = {"cell": "shop", "proxy": "pgbalancer", "primary_weight": 0, "quiet_on_standby": share, "stale": 0, "checked": 9}
+            rows = [own, own | {"primary_weight": 1, "quiet_on_standby": 0.5, "stale": stale}, own | {"proxy": "pgpool", "stale": 9}]
+            return [verdict.passed for verdict in shop_verdicts({"rows": rows, "unavailable": unavailable})]
+
+        self.assertEqual(passed(0.9, 0), [True, True])
+        self.assertEqual(passed(0.89, 1), [False, False])
+        self.assertEqual(passed(1, 0, shop="error"), [False, False])
+
+    def test_a_table_is_just_written_until_its_commit_can_have_been_replayed(self):
+        primary = [
+            '0.500 8 4/1 LOG:  statement: SELECT * FROM "before_the_sample"',
+            '0.900 7 3/1 LOG:  execute <unnamed>: UPDATE "a" SET n = $1',
+            '1.100 7 3/1 LOG:  statement: SELECT * FROM "b" FOR UPDATE',
+            "2.000 7 3/1 LOG:  statement: COMMIT",
+            '2.240 7 3/2 LOG:  statement: SELECT * FROM "b" JOIN "a" USING (n)',
+            '2.260 7 3/3 LOG:  statement: SELECT * FROM "a"',
+            "2.300 8 4/2 LOG:  statement: SELECT * FROM pg_class",
+        ]
+        standby = [f'2.100 9 2/1 LOG:  statement: SELECT * FROM "{table}"' for table in "abbb"]
+        route = '1970-01-01T00:00:0{}Z [1] worker LOG: DB node id: 0 backend pid: 7 reason: {} statement: SELECT * FROM "a"\n'
+        routes = route.format("0.100", "pinned") + route.format("2.259", "delayed")
+        found = shop_logs.shares("\n".join(primary), "\n".join(standby), 1, 0.2, routes)
+        self.assertEqual(found.pop("stayed"), [["SELECT … FROM a", "delayed", 1]])
+        self.assertEqual(found, {"reads": 6, "on_standby": 4 / 6, "quiet_reads": 4, "quiet_on_standby": 3 / 4})
 
     def test_reads_beside_ddl(self):
         def passed(tps, share, queries):

@@ -243,7 +243,7 @@ class PgPool(Proxy):
     name, title = "pgpool", "pgpool-II"
     _stop_signal = signal.SIGINT
 
-    def __init__(self, setup: Setup, nodes: int = 1):
+    def __init__(self, setup: Setup, nodes: int = 1, primary_weight: int = 1):
         super().__init__(setup)
         program = find_program("pgpool")
         directory = setup.session.make(self.name, for_server=True)
@@ -263,7 +263,7 @@ class PgPool(Proxy):
             "work_dir": directory,
             "backend_hostname0": setup.server_host,
             "backend_port0": setup.server_port,
-            "backend_weight0": 1,
+            "backend_weight0": primary_weight,
             "backend_flag0": "ALLOW_TO_FAILOVER",
             "num_init_children": setup.capacity,
             "max_pool": 1,

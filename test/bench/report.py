@@ -14,6 +14,7 @@ from figures import (
     freshness_verdicts,
     migration_ratio,
     routing_verdict,
+    shop_verdicts,
     verdicts,
 )
 
@@ -352,6 +353,28 @@ def _freshness(run: dict) -> str:
     return "\n".join([head, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
 
 
+def _shop(run: dict) -> str:
+    def figures(row: dict) -> list[str]:
+        weight = "–" if row["primary_weight"] is None else str(row["primary_weight"])
+        shares = [f"{row['on_standby']:.1%} of {row['reads']}", f"{row['quiet_on_standby']:.1%} of {row['quiet_reads']}"]
+        load = [f"{row['primary_cpu_us']:.0f}", f"{row['rate']:.0f}", f"{row['request_ms']:.1f} ms", f"{row['foreign']:.0%}"]
+        stale = f"{row['stale']} of {row['checked']}"
+        return [row["framework"], f"{row['lag_ms']} ms", _title(row["proxy"]), weight, *shares, stale, *load]
+
+    head = ["shop", "lag", "", "primary's weight", "all reads", "tables not just written", "stale"]
+    head += ["primary CPU µs/request", "requests/s", "median request", "others' CPU"]
+    stayed = [[row["cell"], f"`{shape}`", reason, str(count)] for row in run["rows"] for shape, reason, count in row["stayed"]]
+    reasons = _table(["cell", "statement", "reason", "reads"], stayed) if stayed else ""
+    sections = {
+        "Targets": _verdict_table(shop_verdicts(run)),
+        "A shop's reads on the standby": _table(head, [figures(row) for row in run["rows"]]),
+        "Reads of tables not just written that pgbalancer sent to a primary of weight 0": reasons,
+        "Remarks": _remarks(run | {"samples": []}),
+    }
+    origin = _origin(run) + f"{run['options']['workers']} workers; {run['seconds']:g} s for each row.\n"
+    return "\n".join([origin, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
+
+
 def _sent(routes: list[list]) -> str:
     """`routes`: node's role, reason, count."""
     total = sum(count for _, _, count in routes)
@@ -419,7 +442,8 @@ def charted(run: dict) -> str:
 def sections(run: dict) -> list[str]:
     """One for each part of the benchmark that the run has measured."""
     found = [_comparison(run)] if run["samples"] or run["idle"] or run["skew"] else []
-    for name, section in (("applications", _applications), ("connections", _connections), ("routing", _routing), ("freshness", _freshness)):
+    parts = {"applications": _applications, "connections": _connections, "routing": _routing, "freshness": _freshness, "shop": _shop}
+    for name, section in parts.items():
         if run.get(name):
             found.append(section(run | run[name]))
     return found

@@ -36,6 +36,7 @@ import mixed  # noqa: E402
 import report  # noqa: E402
 import routing  # noqa: E402
 import schema_changes  # noqa: E402
+import shop  # noqa: E402
 import skew  # noqa: E402
 from proxies import CONTESTANTS, PgBalancer, PgBouncer, Proxy, Setup, Unavailable, pgbalancer_version  # noqa: E402
 from schemas import Servers  # noqa: E402
@@ -48,7 +49,7 @@ SKEW_CELL = "skew"
 ALL_CELLS = [cell.name for cell in CELLS] + IDLE_CELLS + [SKEW_CELL] + connections.ALL_CELLS
 FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL, schema_changes.CELL]
 FRESHNESS_CELLS += [mixed.SHARE_CELL, mixed.CAPACITY_CELL, mixed.STRICT_CELL, *migrations.CELLS]
-ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS
+ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS + [*shop.CELLS]
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
 CHART = "benchmarks.svg"
 
@@ -266,6 +267,25 @@ def run_freshness(setup: Setup, chosen: argparse.Namespace, record: dict) -> Non
         servers.stop()
 
 
+def run_shop(setup: Setup, chosen: argparse.Namespace, record: dict) -> None:
+    cells = [cell for cell in shop.CELLS if cell in chosen.cells]
+    if not cells:
+        return
+    found = record["shop"] = {"proxies": {}, "seconds": 1.5 * chosen.seconds, "rows": [], "unavailable": {}}
+
+    def note(row: dict) -> None:
+        say(f"{cell} {row['proxy']}: {row['on_standby']:.1%} on the standby, {row['stale']} stale")
+        found["proxies"][row["proxy"]] = row["version"]
+        found["rows"].append(row)
+
+    for cell in cells:
+        try:
+            shop.measure(setup, cell, chosen.proxies, found["seconds"], note)
+        except Exception as error:  # the other cells are still worth a report
+            found["unavailable"][cell] = repr(error).splitlines()[0]
+            say(f"{cell}: {error!r}")
+
+
 def command(chosen: argparse.Namespace) -> str:
     """As it was given, without the directory of a file that is nobody else's."""
     words = sys.argv[1:]
@@ -292,6 +312,7 @@ def measure(chosen: argparse.Namespace) -> dict:
         "routing": None,
         "connections": None,
         "freshness": None,
+        "shop": None,
     }
     try:
         with stage(chosen.workers, chosen.transport, chosen.scale) as setup:
@@ -304,6 +325,7 @@ def measure(chosen: argparse.Namespace) -> dict:
             run_connections(setup, chosen, record)
             run_applications(setup, chosen, record)
             run_freshness(setup, chosen, record)
+            run_shop(setup, chosen, record)
             run_routing(setup, chosen, record)  # last: the others' server has no standbys
     except KeyboardInterrupt:
         say("interrupted: reporting what there is")
