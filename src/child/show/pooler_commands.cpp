@@ -308,7 +308,9 @@ std::string explained_origin(const CommandContext &context, TableKey table) {
     const TableMarksShm &marks = context.worker.table_marks();
     const std::string_view origin =
         context.facts.origin_of_change(table, [&](TableKey other) { return marks.of(other) == marks.of(table); });
-    return origin.empty() ? std::string() : " (after a write to " + std::string(visible(origin)) + ")";
+    return origin.empty() ? std::string()
+                          : fmt::format("A write to {} may have changed {}. ", visible(origin),
+                                        visible(context.facts.table_name(table)));
 }
 
 // Shows where the statement would go now. The choice is not kept, so a random choice may differ next time.
@@ -330,10 +332,13 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     if (context.node >= 0) {
         route.node = context.node;
     }
-    const std::string reason = describe_reason(route, context.facts) + explained_origin(context, route.table);
+    const std::string reason = describe_reason(route, context.facts);
     const bool on_standby = route.node != worker.topology().primary();
-    const PoolerCell remedy =
+    PoolerCell remedy =
         explained_remedy(context, *statement, on_standby ? RouteReason::single : route.reason, probe.text.has_value());
+    if (remedy.text) {
+        remedy.text->insert(0, explained_origin(context, route.table));
+    }
     if (route.node < 0) {
         return {PoolerRow{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason, probe, remedy}};
     }

@@ -146,6 +146,9 @@ struct CatalogSnapshot {
     std::unordered_map<uint32_t, uint32_t> row_writes;
     // From the same index, to the Classification::updated_columns that make an UPDATE a kUpdatesKey.
     std::unordered_map<uint32_t, std::vector<uint32_t>> key_columns;
+    // Visits the indexes that have the tables changed by the text's write. `may_be_renamed` is about the columns.
+    void for_each_row_write(const Classification &what, uint32_t writing, bool may_be_renamed,
+                            const std::function<void(uint32_t)> &visit) const;
     // Functions that can be called like columns (row.name), keyed by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
 
@@ -367,7 +370,6 @@ class CatalogFacts {
     std::vector<const CatalogUse *> uses_of_query(const Classification &what) const;
     uint32_t known_effects(const Classification &what) const;
     uint32_t unnamed_effects(const Classification &what) const;
-    bool may_update_key(const Classification &what, uint32_t writing) const;
     void add_changes_of_write(const Classification &what, const CatalogUse &writing, TableSet &changed) const;
     void add_tables_of_calls(const Classification &what, StatementTables &tables) const;
 

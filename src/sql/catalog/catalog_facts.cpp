@@ -529,29 +529,16 @@ void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTabl
     }
 }
 
-bool CatalogFacts::may_update_key(const Classification &what, uint32_t writing) const {
-    const auto keys = snapshot_.key_columns.find(writing);
-    // DDL since the snapshot may have renamed a key column.
-    return keys != snapshot_.key_columns.end() && !what.updated_columns.empty() &&
-           (is_newer(times_[writing].touched_us) ||
-            std::ranges::find_first_of(keys->second, what.updated_columns) != keys->second.end());
-}
-
 void CatalogFacts::add_changes_of_write(const Classification &what, const CatalogUse &writing,
                                         TableSet &changed) const {
-    const auto by_kind = snapshot_.row_writes.find(static_cast<uint32_t>(&writing - snapshot_.uses.data()));
-    // The kind `unknown` includes the code of a DdlChange, whose names come partly from words.
-    if (by_kind == snapshot_.row_writes.end() || what.kind == StatementKind::unknown || what.write_kinds == 0 ||
-        (what.write_kinds & kWritesOtherwise) != 0) {
+    // The kind `unknown` includes the code of a DdlChange, which has names from words.
+    if (what.kind == StatementKind::unknown) {
         changed.add(writing.changed);
         return;
     }
-    const unsigned kinds = what.write_kinds | (may_update_key(what, by_kind->first) ? kUpdatesKey : 0);
-    for (uint32_t i = 0; i < kRowWrites.size(); i++) {
-        if ((kinds & kRowWrites[i]) != 0) {
-            changed.add(snapshot_.uses[by_kind->second + i].changed);
-        }
-    }
+    const auto index = static_cast<uint32_t>(&writing - snapshot_.uses.data());
+    snapshot_.for_each_row_write(what, index, is_newer(times_[index].touched_us),
+                                 [&](uint32_t write) { changed.add(snapshot_.uses[write].changed); });
 }
 
 void CatalogFacts::tables_of(const Classification &what, StatementTables &tables) const {

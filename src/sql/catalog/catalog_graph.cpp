@@ -306,8 +306,8 @@ void CatalogGraph::classify_last_function() {
         }
         edges_.push_back({known->second, function_->vertex, kOpaque | kRunsCode | kPinSequence | kOfRouting});
     }
-    if (traits.trigger && traits.sql) {
-        note_trigger_columns(function_->vertex, function_->text);
+    if (traits.sql && (traits.trigger || !verdict.body.written.empty())) {
+        note_written_columns(*function_, traits.trigger, verdict.body);
     }
     if (!traits.compiled && !traits.system) {
         bodies_.emplace_back(function_->vertex, std::move(verdict));
@@ -418,8 +418,10 @@ void CatalogGraph::link_body(Vertex function, const FunctionEffects &verdict) {
     // An UPDATE fills in a default only if it says DEFAULT, or if a rule rewrites it into another statement.
     const bool may_fill = snapshot_.rules || std::ranges::binary_search(body.relations, "default");
     link(snapshot_.relations, body.relations, 0, kToBody | kByName | kSerialInsert);
-    link(snapshot_.relations, body.written, 1, kToBody | kByName | (may_fill ? kSerialInsert : kNoEffect));
-    link(snapshot_.relations, body.filled, 1, kSerialInsert);
+    for (const std::string &name : body.written) {
+        const bool fills = may_fill || std::ranges::count(body.filled, name) != 0;
+        link_write(function, body, name, kToBody | kByName | (fills ? kSerialInsert : kNoEffect));
+    }
     link(snapshot_.functions, body.functions, 0, kToNamingFunction);
     if (verdict.changes_unknown_tables) { // `functions` has all words of dynamic SQL, and each may be a table
         link(snapshot_.relations, body.functions, 0, kByName);
@@ -470,7 +472,7 @@ void CatalogGraph::link_body(Vertex function, const FunctionEffects &verdict) {
 }
 
 void CatalogGraph::mark_tables() {
-    for (Relation &table : relations_) {
+    for (const Relation &table : relations_) {
         if (!table.has_rows || (roles_[table.vertex] & kChild) != 0) {
             continue;
         }
@@ -481,7 +483,7 @@ void CatalogGraph::mark_tables() {
         snapshot_.uses[table.vertex].read.add(key);
         snapshot_.uses[table.vertex + 1].changed.add(key);
         if (CatalogSnapshot::key_of(table.name) == table.name) {
-            snapshot_.table_names.try_emplace(in_any_schema(key), std::move(table.name));
+            snapshot_.table_names.try_emplace(in_any_schema(key), table.name);
         }
     }
 }
@@ -533,7 +535,7 @@ void CatalogGraph::propagate() {
             // function of an extension would add unknown tables to every table that uses the extension's type.
             const bool only_known =
                 (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode | kDynamicQuery)) == 0;
-            grows |= !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
+            grows |= edge->passes_changes && !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
             grows |=
                 !(only_known && used.read.unknown()) && (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
             if (grows && !queued[edge->user]) {
@@ -607,13 +609,13 @@ CatalogSnapshot CatalogGraph::finish() {
     if (objects_.contains("e")) {
         snapshot_.event_triggers = vertex_of("e");
     }
+    mark_tables();
+    find_hidden_key_changes();
+    split_row_writes();
     for (const auto &[function, verdict] : bodies_) {
         link_body(function, verdict);
         note_mentions(function, verdict);
     }
-    mark_tables();
-    find_hidden_key_changes();
-    split_row_writes();
     std::vector<uint32_t> own_effects(roles_.size());
     std::ranges::transform(snapshot_.uses, own_effects.begin(), &CatalogUse::effects);
     propagate();

@@ -89,8 +89,9 @@ class CatalogGraph {
     struct Edge {
         Vertex user;
         Vertex used;
-        uint32_t effects;        // mask of the effects that pass from `used` to `user`
-        uint8_t write_kinds = 0; // if not 0, `user` writes a relation, and only these kinds of write reach `used`
+        uint32_t effects;           // mask of the effects that pass from `used` to `user`
+        uint8_t write_kinds = 0;    // if not 0, `user` writes a relation, and only these kinds of write reach `used`
+        bool passes_changes = true; // false if other edges pass the changed tables
     };
     struct Function {
         Vertex vertex;
@@ -131,9 +132,10 @@ class CatalogGraph {
     void mark_tables();
     // In row_writes.cpp.
     void add_key_column(const CatalogRow &row, std::string_view name);
-    void note_trigger_columns(Vertex function, std::string_view text);
+    void note_written_columns(const Function &function, bool is_trigger, Classification &body);
     void find_hidden_key_changes();
     void split_row_writes();
+    void link_write(Vertex function, const Classification &body, const std::string &relation, uint32_t passing);
 
     uint32_t effects_along(const Edge &edge) const;
     void propagate();

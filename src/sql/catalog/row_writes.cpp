@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <span>
 #include <unordered_map>
 
 namespace pgbalancer {
@@ -42,6 +43,39 @@ std::optional<std::vector<uint32_t>> assigned_columns(const std::vector<SqlToken
     return columns;
 }
 
+// Adds the columns in the list after a SET. Without a WHERE, some later names may be added too.
+void add_set_targets(std::span<const SqlToken> list, std::vector<uint32_t> &columns) {
+    int depth = 0;
+    bool in_target = true;
+    bool follows_dot = false;
+    for (const SqlToken &token : list) {
+        depth += token.is_any({"(", "["}) ? 1 : token.is_any({")", "]"}) ? -1 : 0;
+        if (depth < 0 || token.is(";") || (depth == 0 && token.is("where") && !follows_dot)) {
+            break;
+        }
+        if (in_target && token.is_name()) {
+            columns.push_back(attribute_hash(token.name()));
+        }
+        in_target = depth == 0 && token.is_any({",", "="}) ? token.is(",") : in_target;
+        follows_dot = token.is(".");
+    }
+}
+
+// Sets `write_kinds` and `updated_columns` for all statements of a function together.
+void note_writes(std::span<const SqlToken> tokens, Classification &body) {
+    for (size_t i = 0; i < tokens.size(); i++) {
+        const SqlToken &token = tokens[i];
+        body.write_kinds |= token.is("insert")                                                  ? kInserts
+                            : token.is("update")                                                ? kUpdates
+                            : token.is("delete")                                                ? kDeletes
+                            : token.is_any({"execute", "truncate", "refresh", "copy", "alter"}) ? kWritesOtherwise
+                                                                                                : 0;
+        if (token.is("set")) {
+            add_set_targets(tokens.subspan(i + 1), body.updated_columns);
+        }
+    }
+}
+
 } // namespace
 
 // A foreign key also cascades if the new value is equal but has other bytes, as 1.0 and 1.00 have.
@@ -55,10 +89,14 @@ void CatalogGraph::add_key_column(const CatalogRow &row, std::string_view name) 
     roles_[writing] |= row.detail == "generated" ? kHidesKeyChange : 0;
 }
 
-void CatalogGraph::note_trigger_columns(Vertex function, std::string_view text) {
-    const auto tokens = all_tokens(text);
-    if (auto columns = tokens ? assigned_columns(*tokens) : std::nullopt) {
-        trigger_columns_[function] = std::move(*columns);
+void CatalogGraph::note_written_columns(const Function &function, bool is_trigger, Classification &body) {
+    const auto tokens = all_tokens(function.text);
+    if (!tokens) {
+        return;
+    }
+    note_writes(*tokens, body);
+    if (auto columns = is_trigger ? assigned_columns(*tokens) : std::nullopt) {
+        trigger_columns_[function.vertex] = std::move(*columns);
     }
 }
 
@@ -80,7 +118,7 @@ void CatalogGraph::find_hidden_key_changes() {
     }
 }
 
-// Makes CatalogSnapshot::row_writes. Only a statement's own write has a kind; the writes that it causes may be any.
+// Makes CatalogSnapshot::row_writes. A write through a view, a rule, a partition or a foreign key may have any kind.
 void CatalogGraph::split_row_writes() {
     std::unordered_map<Vertex, Vertex> &split = snapshot_.row_writes;
     const auto add = [&](Vertex writing) {
@@ -111,6 +149,35 @@ void CatalogGraph::split_row_writes() {
                 edges_.push_back(
                     {split[edge.user] + i, shares_split(edge) ? split[edge.used] + i : edge.used, kNoEffect});
             }
+        }
+    }
+}
+
+void CatalogGraph::link_write(Vertex function, const Classification &body, const std::string &relation,
+                              uint32_t passing) {
+    const auto known = snapshot_.relations.find(CatalogSnapshot::key_of(relation));
+    if (known == snapshot_.relations.end()) {
+        return;
+    }
+    edges_.push_back({.user = function, .used = known->second + 1, .effects = passing, .passes_changes = false});
+    snapshot_.for_each_row_write(body, known->second + 1, false, [&](Vertex write) {
+        edges_.push_back({function, write, kNoEffect});
+    });
+}
+
+void CatalogSnapshot::for_each_row_write(const Classification &what, uint32_t writing, bool may_be_renamed,
+                                         const std::function<void(uint32_t)> &visit) const {
+    const auto by_kind = row_writes.find(writing);
+    if (by_kind == row_writes.end() || what.write_kinds == 0 || (what.write_kinds & kWritesOtherwise) != 0) {
+        return visit(writing);
+    }
+    const auto keys = key_columns.find(writing);
+    const bool updates_key =
+        keys != key_columns.end() && !what.updated_columns.empty() &&
+        (may_be_renamed || std::ranges::find_first_of(keys->second, what.updated_columns) != keys->second.end());
+    for (uint32_t i = 0; i < kRowWrites.size(); i++) {
+        if (kRowWrites[i] == kUpdatesKey ? updates_key : (what.write_kinds & kRowWrites[i]) != 0) {
+            visit(by_kind->second + i);
         }
     }
 }

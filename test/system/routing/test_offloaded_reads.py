@@ -31,6 +31,9 @@ SCHEMA = """
 CREATE TABLE items AS SELECT generate_series(1, 300) AS id;
 CREATE TABLE visits (note text);
 CREATE FUNCTION visit() RETURNS int LANGUAGE sql AS $$ INSERT INTO visits VALUES ('hidden') RETURNING 1 $$;
+CREATE PROCEDURE count_up() LANGUAGE plpgsql AS $$ BEGIN UPDATE plain SET n = least(n, id) + 1 WHERE id > 0; END $$;
+CREATE PROCEDURE renumber() LANGUAGE plpgsql AS $$ BEGIN UPDATE plain SET n = (SELECT 1 WHERE true), "id" = id + 1; END $$;
+CREATE PROCEDURE raise(c text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('UPDATE plain SET %I = id + 1', c); END $$;
 CREATE FUNCTION run(q text) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN EXECUTE q; RETURN 1; END $$;
 """ + "".join(
     f"""CREATE TABLE {name} (id {key} {"" if "STORED" in key else "DEFAULT 1"} PRIMARY KEY, n int); INSERT INTO {name} (n) VALUES (0);
@@ -113,6 +116,7 @@ OTHER_COLUMN = "UPDATE {0} SET n = n + 1 WHERE id > 0"
 @pytest.mark.parametrize("parent, sql, cascades", [
     ("plain", OTHER_COLUMN, False), ("plain", UPSERT, False), ("stamped", OTHER_COLUMN, False),
     ("plain", "UPDATE {0} SET (n, id) = (1, id + 1)", True), ("plain", UPSERT + " + 1", True), ("scaled", UPSERT, True),
+    ("plain", "CALL count_up()", False), ("plain", "CALL renumber()", True), ("plain", "CALL raise('id')", True),
     *[(parent, OTHER_COLUMN, True) for parent in ("computed", "assigned", "selected", "replaced")],
     *[("plain", MERGE + "n = 1", False), ("plain", MERGE + "id = id + 1", True)] * (postgres_major() >= 15),
 ])  # fmt: skip
@@ -121,8 +125,8 @@ def test_an_update_holds_child_tables_only_if_it_can_change_their_key(client, or
     client.rows(sql.format(parent))
     result = read(client, fe.query(child))
     assert (result.answer, result.answer != before, result.role == "primary") == (oracle.rows(child), cascades, cascades)
-    reason = f"read your writes: {parent}_child (after a write to {parent})" if cascades else "balanced"
-    assert client.rows(f"EXPLAIN ROUTE {child}")[0][4].decode() == reason
+    remedy = client.rows(f"EXPLAIN ROUTE {child}")[0][6] or b""
+    assert remedy.decode().startswith(f"A write to {parent} may have changed {parent}_child. ") == cascades
 
 
 @pytest.mark.parametrize("first, last", [("BEGIN", "COMMIT"), ("SELECT", "SELECT")])

@@ -152,7 +152,8 @@ class Schema:
     def tenant(self):
         """A schema whose tables hide some of the others, for a session that has it in search_path."""
         self.hidden = [family[0] for family in self.families if "." not in family[0]][:4]
-        copies = [f"CREATE TABLE tenant.{name} AS SELECT id, ref, 1 AS v FROM {name}" for name in self.hidden]
+        copies = [f"CREATE TABLE tenant.{name} AS SELECT DISTINCT ON (id) id, ref, 1 AS v FROM {name}" for name in self.hidden]
+        copies += [f"ALTER TABLE tenant.{name} ADD PRIMARY KEY (id)" for name in self.hidden]
         return "; ".join(["CREATE SCHEMA tenant", *copies])
 
     def definitions(self):
