@@ -112,7 +112,12 @@ constexpr EnumWord kReadYourWrites[] = {{"off", ReadYourWrites::off},
                                         {"table", ReadYourWrites::table},
                                         {"global", ReadYourWrites::global},
                                         {"strict", ReadYourWrites::strict}};
-constexpr EnumWord kOptionalStrict[] = {{"strict", ReadYourWrites::strict}, {"", EnumWord::kUnset}};
+constexpr EnumWord kStrictOrOff[] = {
+    {"strict", ReadYourWrites::strict}, {"off", ReadYourWrites::off}, {"", EnumWord::kUnset}};
+constexpr EnumWord kSessionTargets[] = {{"primary", SessionTarget::primary},
+                                        {"standby", SessionTarget::standby},
+                                        {"prefer-standby", SessionTarget::prefer_standby},
+                                        {"", EnumWord::kUnset}};
 
 constexpr EnumWord kSslModes[] = {{"disable", SslMode::disable},     {"allow", SslMode::allow},
                                   {"prefer", SslMode::prefer},       {"require", SslMode::require},
@@ -379,8 +384,12 @@ constexpr Parameter kTable[] = {
      "Overrides connection_max_age for database N."},
     {"database_query_wait_timeout", database_entries, optional_seconds(&DatabaseConfig::query_wait_timeout), kReload,
      "Overrides query_wait_timeout for database N."},
-    {"database_read_your_writes", database_entries, optional_choice<&DatabaseConfig::read_your_writes>(kOptionalStrict), kReload,
-     "Applies read_your_writes = strict to database N."},
+    {"database_read_your_writes", database_entries, optional_choice<&DatabaseConfig::read_your_writes>(kStrictOrOff), kReload,
+     "Overrides read_your_writes for database N."},
+    {"database_target", database_entries, optional_choice<&DatabaseConfig::target>(kSessionTargets), kReload,
+     "The server on which new sessions of database N run their transactions.",
+     "With 'standby', sessions never use the primary. With 'prefer-standby', they use it read-only if no standby is usable. Empty means "
+     "'primary': only single reads go to standbys. It has no effect with database_hostnameN. See ROUTING.md."},
     {"database_auth_user", database_entries, TextType{&DatabaseConfig::auth_user, TextKind::plain}, kGuardedReload,
      "Overrides auth_user for database N."},
     {"database_auth_query", database_entries, TextType{&DatabaseConfig::auth_query, TextKind::plain}, kGuardedReload,
@@ -421,8 +430,10 @@ constexpr Parameter kTable[] = {
      "Overrides idle_transaction_timeout for user N."},
     {"user_client_idle_timeout", user_entries, optional_seconds(&UserConfig::client_idle_timeout), kReload,
      "Overrides client_idle_limit for user N."},
-    {"user_read_your_writes", user_entries, optional_choice<&UserConfig::read_your_writes>(kOptionalStrict), kReload,
-     "Applies read_your_writes = strict to user N."},
+    {"user_read_your_writes", user_entries, optional_choice<&UserConfig::read_your_writes>(kStrictOrOff), kReload,
+     "Overrides read_your_writes and database_read_your_writesN for user N."},
+    {"user_target", user_entries, optional_choice<&UserConfig::target>(kSessionTargets), kReload,
+     "Overrides database_targetN for user N."},
 
     // --- Console ---
     {"admin_users", console, ListType{&Config::admin_users, ListKind::names}, kGuardedReload,
@@ -476,6 +487,9 @@ constexpr Parameter kTable[] = {
      "After this time, the primary serves the read. With read_your_writes = strict, choose at least twice the round-trip time to the "
      "servers. In other modes, reads wait only if the primary's backend_weightN is 0. A session then spends at most 25% of its time "
      "waiting. 0 disables waiting."},
+    {"standby_wait_timeout", load_balancing, seconds(&Config::standby_wait_timeout, 0ms, kLongest), kReload,
+     "Maximum time that a transaction waits for a standby with all earlier commits; see database_targetN.",
+     "After this time, the statement fails, or runs on the primary with 'prefer-standby'. 0 means no limit."},
     {"read_only_function_list", load_balancing, PatternsType{&Config::read_only_function_list, PatternKind::names}, kReload,
      "Functions that pgbalancer treats as read-only, even if they are declared volatile.",
      "If your statements call a function with its schema, include the schema. If this list is set, calls of other user-defined "

@@ -62,7 +62,8 @@ const DatabaseConfig *Config::entry_that_hides_others() const {
         return !entry.name.empty() && entry.hostnames.empty() && entry.dbname.empty() &&
                (entry.pool_size || entry.min_pool_size || entry.reserve_pool_size || entry.pool_mode ||
                 entry.session_state || entry.query_wait_timeout || entry.server_lifetime ||
-                entry.max_connections != 0 || entry.max_client_connections != 0 || entry.read_your_writes);
+                entry.max_connections != 0 || entry.max_client_connections != 0 || entry.read_your_writes ||
+                entry.target);
     });
     return found != databases.end() ? &*found : nullptr;
 }
@@ -116,6 +117,7 @@ PoolSettings Config::pool_settings(const std::string &database, const std::strin
     const UserConfig *found_user = find_user(user);
     const DatabaseConfig &entry = found_database != nullptr ? *found_database : no_database;
     const UserConfig &role = found_user != nullptr ? *found_user : no_user;
+    const ReadYourWrites freshness = role.read_your_writes.value_or(entry.read_your_writes.value_or(read_your_writes));
     return {.pool_size = role.pool_size.value_or(entry.pool_size.value_or(default_pool_size)),
             .min_pool_size = entry.min_pool_size.value_or(min_pool_size),
             .reserve_pool_size = role.reserve_pool_size.value_or(entry.reserve_pool_size.value_or(reserve_pool_size)),
@@ -130,8 +132,9 @@ PoolSettings Config::pool_settings(const std::string &database, const std::strin
             .transaction_timeout = role.transaction_timeout.value_or(transaction_timeout),
             .idle_transaction_timeout = role.idle_transaction_timeout.value_or(idle_transaction_timeout),
             .client_idle_limit = role.client_idle_timeout.value_or(client_idle_limit),
-            .strict_reads = role.read_your_writes.value_or(entry.read_your_writes.value_or(read_your_writes)) ==
-                            ReadYourWrites::strict};
+            .strict_reads = freshness == ReadYourWrites::strict,
+            .stale_reads = freshness == ReadYourWrites::off,
+            .target = role.target.value_or(entry.target.value_or(SessionTarget::primary))};
 }
 
 // A worker with only a few server connections waits for them most of the time.

@@ -90,6 +90,15 @@ bool count_client(Session &session, bool for_console) {
     return true;
 }
 
+// Returns nullopt if the entries of the server user and the database decide.
+std::optional<SessionTarget> own_target_of(const Config &config, const StartupMessage &startup) {
+    if (startup.replication) {
+        return SessionTarget::primary;
+    }
+    const UserConfig *entry = config.find_user(startup.user);
+    return entry != nullptr ? entry->target : std::nullopt;
+}
+
 // pgbouncer looks at the server user here.
 bool is_in_session_mode(const Session &session) {
     const Config &config = session.worker.config();
@@ -362,7 +371,7 @@ void ClientLogin::on_authenticated(Session &session) {
     } else {
         note_password(session);
     }
-    session.pool_ = &session.worker.pools().find_or_make(startup.database, server_user);
+    session.pool_ = &session.worker.pools().find_or_make(startup.database, server_user, own_target_of(config, startup));
     session.pool()->session_added();
     session.worker.share_secret(*session.pool());
     session.phase_ = Phase::login;
@@ -525,7 +534,10 @@ void ClientLogin::fetch_server_parameters(Session &session) {
     if (login_) {
         session.registration.set_protocol(login_->startup().agreed_version());
     }
-    const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
+    // A standby session learns from its own server whether that is a standby.
+    const ParameterSetRef cached = session.pins() == kNotPinned && !session.pool()->is_for_standbys()
+                                       ? cached_parameters(session)
+                                       : ParameterSetRef();
     if (!session.repeats_request_) {
         session.waiting_since_ms_ = session.worker.turn_ms();
     }
@@ -577,7 +589,8 @@ void ClientLogin::admit_administrator(Session &session) {
 void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
         session.settings.note_reported(session.server()->reported());
-        if (!session.is_replication() && !session.server()->may_have_old_defaults()) {
+        if (!session.is_replication() && !session.pool()->is_for_standbys() &&
+            !session.server()->may_have_old_defaults()) {
             cache_parameters(session);
         }
     }
@@ -587,6 +600,7 @@ void ClientLogin::complete(Session &session) {
         append_parameter_status(parameters, entry.name, entry.value);
     }
     greet(session, parameters, Phase::ready);
+    session.node_choice.end();
     if (session.server() != nullptr) {
         session.server()->publish_info(pin_reason_text(session.pins()));
         session.server()->publish_lease();

@@ -275,7 +275,7 @@ void TableChanges::on_two_phase_tag(Session &session, std::string_view tag) {
 void TableChanges::publish_pending_ddl(Session &session) {
     session.database().publish(session.this_lease.pending->ddl);
     session.worker.tell_peers_of_ddl(session.database().qualified_name(), session.this_lease.pending->ddl.brings_state);
-    if (session.pool()->is_plain() && session.worker.tracks_changes()) { // the plain server may be the primary
+    if (!session.pool()->routes_reads() && session.worker.tracks_changes()) { // the pool's server may be the primary
         session.worker.shared().catalog_version(session.database().name()).note_unknown_change(monotonic_now_us());
     }
 }

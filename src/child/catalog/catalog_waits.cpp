@@ -48,7 +48,7 @@ Awaited awaited_for_probe(Session &session) {
     PendingWork *pending = session.this_lease.pending.get();
     if (pending == nullptr ||
         (!pending->needs_snapshot && pending->opaque_names.empty() && pending->code_statements.empty()) ||
-        !session.worker.pools().is_on_primary(*session.server())) {
+        !session.worker.pools().is_source_of_facts(*session.server())) {
         return Awaited::nothing;
     }
     session.worker.pools().follow_catalog(session.database());

@@ -38,9 +38,9 @@ bool may_share_channels(const Session &session) {
     ServerConnection &server = *session.server();
     const Pool &pool = server.pool();
     const ParameterSet &settings = *session.settings.now();
-    return pool.target().hosts.size() <= 1 && !pool.is_behind_pooler() && !server.is_behind_proxy() &&
-           (pool.unpinned() & kPinnedByListen) == 0 && !server.close_needed() && !server.keeps_locks() &&
-           !converts_encoding(session) && settings.find("idle_session_timeout") == nullptr &&
+    return pool.target().hosts.size() <= 1 && !pool.is_for_standbys() && !pool.is_behind_pooler() &&
+           !server.is_behind_proxy() && (pool.unpinned() & kPinnedByListen) == 0 && !server.close_needed() &&
+           !server.keeps_locks() && !converts_encoding(session) && settings.find("idle_session_timeout") == nullptr &&
            settings.find("transaction_timeout") == nullptr &&
            std::ranges::count(server.inspection().connect_state, kPinnedByListen, &FoundState::reason) == 0;
 }

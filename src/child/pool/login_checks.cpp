@@ -49,7 +49,7 @@ LoginChecks::Admission LoginChecks::admit(Borrower &waiter, bool leases) {
 
 ParameterSetRef LoginChecks::admit_administrator(Borrower &waiter, std::string_view user) {
     Pool &pool = *waiter.pool();
-    if (pool.is_plain() || pool.is_paused() || pool.is_replaced() || !may_check(pools_.primary())) {
+    if (!pool.routes_reads() || pool.is_paused() || pool.is_replaced() || !may_check(pools_.primary())) {
         return {};
     }
     Subpool &subpool = pool.subpool(pools_.primary());

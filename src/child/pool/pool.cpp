@@ -480,7 +480,8 @@ void Pools::move_misplaced_waiters() {
         [this](Subpool &subpool) { return subpool.pool->is_replaced() || has_reads_without_connection(subpool); });
     for (Borrower *waiter : waiters) {
         if (waiter->pool()->is_replaced()) {
-            waiter->change_pool(find_or_make(waiter->pool()->name(), waiter->pool()->user()));
+            waiter->change_pool(
+                find_or_make(waiter->pool()->name(), waiter->pool()->user(), waiter->pool()->target().sessions));
         }
     }
     reroute(waiters);

@@ -64,9 +64,15 @@ class Pools {
     // The node that runs this pool's writes: the primary, or kPlainNode.
     int primary_of(const Pool &pool) const { return pool.is_plain() ? kPlainNode : primary_; }
     bool is_on_primary(const ServerConnection &server) const { return server.node() == primary_of(server.pool()); }
+    // Whether the catalog facts of the connection's pool describe this server.
+    bool is_source_of_facts(const ServerConnection &server) const {
+        return is_on_primary(server) || server.pool().is_for_standbys();
+    }
 
     // -- Entries of databases. `name` is the database name that the client gave.
-    Pool &find_or_make(const std::string &name, const std::string &user) { return pools_.find_or_make(name, user); }
+    Pool &find_or_make(const std::string &name, const std::string &user, std::optional<SessionTarget> sessions = {}) {
+        return pools_.find_or_make(name, user, sessions);
+    }
     void apply_configuration(); // at the start, and after a reload
     bool has_pool_of(const std::string &user) const;
 
@@ -117,8 +123,8 @@ class Pools {
     bool cut_off() const { return hold_.is_cut_off(); }
     // Resumes the frozen connections when this instance may use the primary again.
     void thaw();
-    // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
-    bool may_query_catalog_on(int node) const { return node == primary_ || node == kPlainNode || isolated(); }
+    // Whether facts common to all nodes may be read on this connection. While isolated, any node will do.
+    bool may_query_catalog_on(const ServerConnection &server) const { return is_source_of_facts(server) || isolated(); }
     // Called when the hold or the primary has changed.
     void refresh_hold();
     // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
@@ -290,7 +296,7 @@ class Pools {
     void settle();
     [[gnu::cold]] bool gets_first_connection(Subpool &standby, bool is_hinted);
     bool has_reads_without_connection(const Subpool &subpool) const {
-        return subpool.open == 0 && !subpool.waiters.empty() && !is_primary(subpool) &&
+        return subpool.open == 0 && !subpool.waiters.empty() && !is_primary(subpool) && subpool.pool->routes_reads() &&
                unavailable_since_ms(primary_) == 0;
     }
     void watch_places(int64_t now_ms);
@@ -319,6 +325,7 @@ class Pools {
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 
     // pool_pause.cpp
+    void leave_promoted_standby();
     void follow_primary_server(int former);
     void check_server_of(ServerConnection &server);
     void lose(int node);

@@ -97,7 +97,7 @@ void Pools::read_catalog(ServerConnection &server, OwnReceiver receiver) {
 void Pools::use_idle_for_facts(ServerConnection &server) {
     Database &known = server.pool().database_state();
     follow_catalog(known);
-    if (!known.wants_read() || !may_query_catalog_on(server.node()) ||
+    if (!known.wants_read() || !may_query_catalog_on(server) ||
         !server.pool().refusals().allow_query(worker_.now_ms()) || !known.start_wanted_read(worker_.now_ms())) {
         return;
     }

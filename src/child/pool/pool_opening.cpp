@@ -35,6 +35,22 @@ bool counts_as_refusal(const ServerConnection &server, const ServerReport &error
     return denies_access(error) || (server.startup_settings()->empty() && error.sqlstate != "53300");
 }
 
+// Whether the waiters at a standby stay for the outcome of a failed login, as they do at the primary.
+bool stays_with_standby(const Pool &pool, const ServerReport &error, bool unreachable) {
+    return pool.is_for_standbys() && !unreachable && !error.is_server_going_down() &&
+           (pool.target().sessions == SessionTarget::standby || !denies_access(error));
+}
+
+// Returns -1 if there is none.
+int first_weighted_standby(const Topology &nodes) {
+    for (int node = 0; node < nodes.size(); node++) {
+        if (nodes[node].standby && nodes[node].weight > 0) {
+            return node;
+        }
+    }
+    return -1;
+}
+
 void publish_refusal(Worker &worker, const Subpool &subpool, const ServerReport &error) {
     LoginRefusals last{.last_ms = worker.now_ms(), .node = subpool.node};
     last.database.set(subpool.pool->database());
@@ -205,7 +221,7 @@ void Pools::open_ahead(const std::string &name, const std::string &user) {
         return;
     }
     Pool &pool = find_or_make(name, user);
-    Subpool &subpool = pool.subpool(primary_);
+    Subpool &subpool = pool.subpool(pool.is_for_standbys() ? first_weighted_standby(worker_.topology()) : primary_);
     if (subpool.open == 0 && open_spare(subpool, pool.limits()) == PlaceLimit::worker && subpool.waiters.empty() &&
         has_free_connection() && is_below_limits(subpool)) {
         places_.claim(subpool.taker, PlaceLimit::worker, worker_.now_ms(), worker_.now_ms()); // see retry_claim()
@@ -224,7 +240,7 @@ bool Pools::is_refused() const { return refused_ms_ != 0 && worker_.now_ms() - r
 
 bool Pools::open_replication(Borrower &waiter, std::string startup_packet) {
     if (waiter.pool()->is_replaced()) {
-        waiter.change_pool(find_or_make(waiter.pool()->name(), waiter.pool()->user()));
+        waiter.change_pool(find_or_make(waiter.pool()->name(), waiter.pool()->user(), SessionTarget::primary));
         login_checks_.retry_later(waiter); // the packet names the former database
         return true;
     }
@@ -355,7 +371,7 @@ void Pools::retry_primary(Subpool &subpool, const char *why) {
     report_suspect(subpool.node);
 }
 
-// Called when a new connection to a standby is of no use. The waiters are reads, which the primary can run as well.
+// Called when a new connection to a standby is of no use. The waiters choose another node.
 void Pools::avoid_standby(Subpool &subpool) {
     subpool.failing_since_ms = subpool.failing_since_ms != 0 ? subpool.failing_since_ms : worker_.now_ms();
     subpool.retry_ms = worker_.now_ms() + kLongestRetryMs;
@@ -389,7 +405,8 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     const PlaceLimit limit = subpool.pool->server_limit_in(server_error, worker_.shared());
     const bool full = limit != PlaceLimit::none;
     const bool temporary = unreachable || server_error.is_server_going_down() || full;
-    if (own == nullptr && is_primary(subpool) && !temporary && !startup->empty()) {
+    const bool waiters_stay = is_primary(subpool) || stays_with_standby(*subpool.pool, server_error, unreachable);
+    if (own == nullptr && waiters_stay && !temporary && !startup->empty()) {
         fail_waiters(subpool, report, startup); // the cause may be their startup settings, so other waiters stay
         open_for(subpool);
         return;
@@ -414,7 +431,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     if (!temporary && subpool.check.result == LoginCheck::Result::accepted) {
         subpool.check.result = LoginCheck::Result::none; // the next client waits for a check
     }
-    if (!is_primary(subpool)) {
+    if (!waiters_stay) {
         avoid_standby(subpool);
         claim_at_server(); // for later reads
         return;

@@ -274,6 +274,9 @@ void Pools::on_nodes_changed() {
     const Topology &nodes = worker_.topology();
     const int before = std::exchange(primary_, nodes.primary());
     const int former = before == primary_ ? -1 : before;
+    if (before != primary_) {
+        leave_promoted_standby();
+    }
     // Free connections come first, because a session that loses its connection asks for another at once.
     for_each_connection([this](ServerConnection &server) {
         if (server.is_free()) {
@@ -299,6 +302,20 @@ void Pools::on_nodes_changed() {
     // The other sessions choose a node again. Their standby may be out of use, or may now be other servers.
     reroute_waiters([this](const Subpool &subpool) { return !is_primary(subpool); });
     abort_reads_on_unused_nodes();
+}
+
+// Standby sessions must neither write to nor load the new primary. Their open transactions there are lost.
+void Pools::leave_promoted_standby() {
+    std::vector<ServerConnection *> used;
+    for_each_connection_to(primary_, [&used](ServerConnection &server) {
+        if (server.pool().is_for_standbys()) {
+            server.is_free() ? server.close() : used.push_back(&server);
+        }
+    });
+    reroute_waiters([this](const Subpool &subpool) { return subpool.pool->is_for_standbys() && is_primary(subpool); });
+    for (ServerConnection *server : used) {
+        give_up(*server);
+    }
 }
 
 // When two names change places, the primary may be the same server as before, but another node. Its sessions continue.
@@ -330,8 +347,11 @@ void Pools::check_server_of(ServerConnection &server) {
     const bool is_replaced = is_primary && server.reached_server() != 0 && !server.goes_to(now.server) &&
                              checked_primary_id(primary_) == now.server;
     const bool has_moved = is_known && (server.node_moves() != now.moves || is_replaced);
+    // No failover ends the wait of a standby session for a server that is down.
+    const bool is_lost_standby =
+        server.pool().is_for_standbys() && !is_primary && is_known && now.status == NodeStatus::down;
     // No transaction may commit on a replaced primary. Without a primary, the connection's server may yet become it.
-    if (is_primary && has_moved ? nodes.has_primary() : node.out) {
+    if (is_primary && has_moved ? nodes.has_primary() : node.out || is_lost_standby) {
         give_up(server);
         return;
     }
@@ -446,7 +466,7 @@ bool Pools::accepts_read(Pool &pool, int node, bool is_hinted) {
     const bool has_failed =
         subpool.failing_since_ms != 0 && worker_.now_ms() < subpool.retry_ms && subpool.idle.empty();
     return !subpool.check.blocks_reads && !has_failed &&
-           (subpool.open > 0 || gets_first_connection(subpool, is_hinted));
+           (subpool.open > 0 || pool.is_for_standbys() || gets_first_connection(subpool, is_hinted));
 }
 
 // Makes these sessions choose a node again, longest wait first. The caller has removed them from their queues.

@@ -23,7 +23,7 @@ constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_che
 
 // Reads a pool's defaults once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::query_defaults(ServerConnection &server) {
-    if (!server.pool().wants_defaults() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
+    if (!server.pool().wants_defaults() || !server.pool().routes_reads() || !may_query_catalog_on(server) ||
         server.may_have_old_defaults() || server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
@@ -106,15 +106,14 @@ bool Pools::inspect(ServerConnection &server) {
     }
     follow_catalog(known);
     const Refusals &refusals = server.pool().refusals();
-    if (refusals.allow_query(worker_.now_ms()) && known.start_check(is_on_primary(server), worker_.now_ms())) {
+    if (refusals.allow_query(worker_.now_ms()) && known.start_check(is_source_of_facts(server), worker_.now_ms())) {
         inspection.digest_sent_ms = worker_.now_ms();
         begin_inspection(server, {.sql = catalog_digest_query()}, &Pools::on_inspected);
         return true;
     }
     if (known.has_login_trigger() && !inspection.login_probed) {
         // The probe needs the names of the trigger's settings.
-        if (!known.knows_login_trigger() && may_query_catalog_on(server.node()) &&
-            !known.has_just_failed(worker_.now_ms())) {
+        if (!known.knows_login_trigger() && may_query_catalog_on(server) && !known.has_just_failed(worker_.now_ms())) {
             await_snapshot(server, [&server](OwnAnswer &) { server.return_to_pool(); });
             return true;
         }
@@ -135,7 +134,7 @@ bool Pools::inspect(ServerConnection &server) {
     }
     inspection.next_ms = inspection.has_shared_settings || inspection.outdated_ms != 0
                              ? 0
-                             : std::max(known.check_due_ms(is_on_primary(server)), refusals.next_ms());
+                             : std::max(known.check_due_ms(is_source_of_facts(server)), refusals.next_ms());
     return false;
 }
 
@@ -190,7 +189,7 @@ void Pools::on_server_checked(ServerConnection &server, OwnAnswer &answer) {
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_subpool([&](Subpool &subpool) {
         if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool) ||
-            now_ms < subpool.pool->database_state().check_due_ms(is_on_primary(*subpool.idle.back()))) {
+            now_ms < subpool.pool->database_state().check_due_ms(is_source_of_facts(*subpool.idle.back()))) {
             return;
         }
         ServerConnection &server = subpool.take_last_idle();
@@ -218,7 +217,7 @@ void Pools::on_inspected(ServerConnection &server, OwnAnswer &answer) {
     }
     if (digest_sent_ms != 0) {
         follow_catalog(known);
-        known.take_check(is_on_primary(server), digest_sent_ms, !error ? &found.catalog : nullptr);
+        known.take_check(is_source_of_facts(server), digest_sent_ms, !error ? &found.catalog : nullptr);
         follow_catalog(known);
     } else {
         inspection.login_left_state =

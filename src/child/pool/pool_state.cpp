@@ -17,7 +17,8 @@ Pool::Pool(std::string name, std::string user, PoolTarget target, Database &know
            int row)
     : name_(std::move(name)), user_(std::move(user)), target_(std::move(target)), known_(known), row_(row),
       shared_row_(shared.pool_row(row)), counters_(shared.pool_counters(worker, row)),
-      is_plain_(!target_.hosts.empty()), subpools_(is_plain_ ? 1 : static_cast<size_t>(shared.node_capacity()) + 1) {
+      is_plain_(!target_.hosts.empty()), routes_reads_(!is_plain_ && !is_for_standbys()),
+      subpools_(is_plain_ ? 1 : static_cast<size_t>(shared.node_capacity()) + 1) {
     for (size_t i = 0; i < subpools_.size(); i++) {
         subpools_[i].pool = this;
         subpools_[i].taker.subpool = subpools_[i].replication_taker.subpool = subpools_[i].check.taker.subpool =
@@ -34,6 +35,8 @@ void Pool::configure(const Config &config) {
                .user = static_cast<uint32_t>(settings_.max_user_connections)};
     if (config.is_console(name_)) {
         limits_ = {};
+    }
+    if (config.is_console(name_) || is_for_standbys()) { // the minimum is kept at the primary
         settings_.min_pool_size = 0;
     }
     shared_row_.size = limits_.lowest();

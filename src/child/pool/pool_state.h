@@ -134,6 +134,7 @@ struct PoolTarget {
     std::string connect_query = {};
     std::vector<std::pair<std::string, std::string>> settings = {};
     uint32_t tls_version = 0; // TlsConnectors::plain_version()
+    SessionTarget sessions = SessionTarget::primary;
 
     // Returns a name for a database of this server that differs from the names of other servers' databases.
     std::string qualified(std::string_view name) const;
@@ -159,6 +160,9 @@ class Pool {
     const PoolTarget &target() const { return target_; }
     bool is_plain() const { return is_plain_; }       // the pool has hosts of its own, and uses no node
     bool is_replaced() const { return is_replaced_; } // see pool_table.h
+    // Whether the pool serves standby sessions (../reads/standby_sessions.h), and no others.
+    bool is_for_standbys() const { return target_.sessions != SessionTarget::primary; }
+    bool routes_reads() const { return routes_reads_; } // it is neither plain nor for standbys
     // Whether the console has paused or suspended the database.
     bool is_paused() const { return (database_hold_ & kConsoleHolds) != 0; }
     bool is_closed() const { return (database_hold_ & kHoldsThatClose) != 0; } // it also keeps no idle connection
@@ -286,6 +290,7 @@ class Pool {
     PoolRowShm &shared_row_;
     PoolCountersShm &counters_;
     const bool is_plain_;
+    const bool routes_reads_;
     bool is_replaced_ = false;
     bool refuses_blocks_ = false;
     bool is_in_session_mode_ = false;

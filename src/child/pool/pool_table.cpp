@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-PoolTarget target_of(const Worker &worker, const std::string &name) {
+PoolTarget entry_target_of(const Worker &worker, const std::string &name) {
     const Config &config = worker.config();
     const DatabaseConfig *entry = config.is_console(name) ? nullptr : config.find_database(name);
     if (entry == nullptr) {
@@ -24,6 +24,26 @@ PoolTarget target_of(const Worker &worker, const std::string &name) {
             .tls_version = entry->hostnames.empty() ? 0 : worker.connectors().plain_version()};
 }
 
+PoolTarget target_of(const Worker &worker, const std::string &name, SessionTarget sessions) {
+    PoolTarget target = entry_target_of(worker, name);
+    if (sessions != SessionTarget::primary && target.hosts.empty()) {
+        target.sessions = sessions;
+        // For the primary, and for a standby that is promoted. A startup setting survives RESET ALL.
+        target.settings.emplace_back("default_transaction_read_only", "on");
+    }
+    return target;
+}
+
+// Plain servers and the console have no standbys.
+SessionTarget sessions_of(const Config &config, const std::string &name, const std::string &user,
+                          std::optional<SessionTarget> wanted) {
+    const DatabaseConfig *entry = config.find_database(name);
+    if (config.is_console(name) || (entry != nullptr && !entry->hostnames.empty())) {
+        return SessionTarget::primary;
+    }
+    return wanted ? *wanted : config.pool_settings(name, user).target;
+}
+
 // As in pgbouncer, open sessions follow their entry to another server user. The former user's password is gone.
 const std::string &current_user_of(const Config &config, const std::string &name, const std::string &user) {
     const DatabaseConfig *entry =
@@ -33,17 +53,20 @@ const std::string &current_user_of(const Config &config, const std::string &name
 
 } // namespace
 
-Pool &PoolTable::find_or_make(const std::string &name, const std::string &user) {
+Pool &PoolTable::find_or_make(const std::string &name, const std::string &user, std::optional<SessionTarget> sessions) {
     if (const std::string &current = current_user_of(worker_.config(), name, user); current != user) {
-        return find_or_make(name, current);
+        return find_or_make(name, current, sessions);
     }
-    const PoolKey key(name, user, 0);
+    sessions = sessions_of(worker_.config(), name, user, sessions);
+    const PoolKey key(name, user, 0, *sessions);
     if (const auto at = pools_.find(key); at != pools_.end()) {
         return *at->second;
     }
     SharedState &shared = worker_.shared();
-    PoolTarget target = target_of(worker_, name);
-    const std::string qualified = target.qualified(target.database);
+    PoolTarget target = target_of(worker_, name, *sessions);
+    // Standby sessions read the catalog at their own servers. That may lag, so it must not route other sessions' reads.
+    const std::string qualified =
+        target.qualified(target.database) + (sessions == SessionTarget::primary ? "" : "@standbys");
     auto &known = databases_[qualified];
     if (known == nullptr) {
         known = std::make_unique<Database>(++last_database_, target.database, qualified, shared);
@@ -87,8 +110,9 @@ void PoolTable::apply_configuration() {
     for (const auto &[key, pool] : pools_) {
         pool->configure(config);
         const bool exists = config.has_database(pool->name()) || config.is_console(pool->name());
-        if (!pool->is_replaced() && (!exists || target_of(worker_, pool->name()) != pool->target() ||
-                                     current_user_of(config, pool->name(), pool->user()) != pool->user())) {
+        if (!pool->is_replaced() &&
+            (!exists || target_of(worker_, pool->name(), pool->target().sessions) != pool->target() ||
+             current_user_of(config, pool->name(), pool->user()) != pool->user())) {
             changed.push_back(key);
         }
     }

@@ -20,8 +20,8 @@ class PoolTable {
     auto end() const { return pools_.end(); }
     const auto &databases() const { return databases_; }
 
-    // `name` is the database name that the client gave.
-    Pool &find_or_make(const std::string &name, const std::string &user);
+    // `name` is the database name that the client gave. Without `sessions`, the configuration decides.
+    Pool &find_or_make(const std::string &name, const std::string &user, std::optional<SessionTarget> sessions = {});
     // Configures all pools, and marks those that are replaced.
     void apply_configuration();
     void forget_unused(const std::function<bool(Pool &)> &must_stay);
@@ -31,8 +31,8 @@ class PoolTable {
     void make_minimum_pools(Places &places);
 
   private:
-    // The name, the server user, and 0 or the serial number of a replaced pool.
-    using PoolKey = std::tuple<std::string, std::string, uint64_t>;
+    // The name, the server user, 0 or the serial number of a replaced pool, and the target of the sessions.
+    using PoolKey = std::tuple<std::string, std::string, uint64_t, SessionTarget>;
 
     Worker &worker_;
     std::map<PoolKey, std::unique_ptr<Pool>> pools_;

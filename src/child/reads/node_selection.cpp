@@ -44,8 +44,15 @@ inline void count_statements(NodeCountersShm &counters, const Classification &wh
 RouteSession &update_route_state(Session &session) {
     RouteSession &memory = session.node_choice.memory();
     memory.defaults_us = session.pool()->defaults_us();
-    memory.strict = session.pool()->settings().strict_reads ||
-                    (session.login.client_user() != nullptr && limits_of(session).strict_reads);
+    memory.strict = session.pool()->settings().strict_reads;
+    memory.stale = session.pool()->settings().stale_reads;
+    if (const std::string *user = session.login.client_user()) {
+        if (const UserConfig *entry = session.worker.config().find_user(*user);
+            entry != nullptr && entry->read_your_writes) {
+            memory.strict = entry->read_your_writes == ReadYourWrites::strict;
+            memory.stale = entry->read_your_writes == ReadYourWrites::off;
+        }
+    }
     memory.visible_lsn = 0;
     if (const PoolerOptions::State *options = session.options.state()) {
         memory.visible_lsn =
@@ -360,6 +367,8 @@ void log_route(Session &session, std::string_view text) {
 
 } // namespace
 
+RouteSession &route_state_of(Session &session) { return update_route_state(session); }
+
 // Leases a connection to the primary, unless the session has one. Returns false if the session must wait.
 bool ensure_server(Session &session) {
     if (session.server() != nullptr) {
@@ -446,6 +455,8 @@ CommandContext console_context(Session &session) {
             .reported = *session.settings.reported(),
             .plain_hosts = session.pool()->target().hosts,
             .plain_port = session.pool()->target().port,
+            .fixed_route =
+                session.pool()->is_for_standbys() ? std::optional(expected_standby_route(session)) : std::nullopt,
             .need_of = [&session](const StatementRef &statement, std::string_view text) {
                 const std::optional<LeadingBegin> begin = leading_begin(session, statement->what(), text);
                 return begin ? begin->need : need_of_query(session, statement, text);

@@ -108,7 +108,10 @@ void ReplayWaits::resume_all() {
     timer_.disarm();
     worker_.catch_up();
     for (const Waiter &waiter : std::exchange(waiters_, {})) {
-        if (Session *session = worker_.find(waiter.session)) {
+        Session *session = worker_.find(waiter.session);
+        if (session != nullptr && waiter.read.awaits == Read::Awaits::standby) {
+            resume_standby_session(*session, waiter.read.deadline_us);
+        } else if (session != nullptr) {
             resumed_ = session;
             resumed_read_ = waiter.read;
             session->resume(Wait::replay);

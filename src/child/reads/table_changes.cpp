@@ -45,7 +45,7 @@ template <class Visit> void for_each_changed_table(Session &session, ServerConne
     }
     visit(facts.any_change_key());
     std::ranges::for_each(changed.tables.keys(), visit);
-    if (changed.tables.unknown() || (session.pool()->is_plain() &&
+    if (changed.tables.unknown() || (!session.pool()->routes_reads() &&
                                      (session.this_lease.changes.of_catalog() || lacks_ddl_of_other_entry(session)))) {
         visit(facts.unknown_change_key());
     }
@@ -61,6 +61,12 @@ template <class Visit> void for_each_changed_table(Session &session, ServerConne
 void TableChanges::note_statement(Session &session, const StatementRef &statement, uint32_t effects,
                                   std::string_view text) {
     const Classification &what = statement->what();
+    if (session.pool()->is_for_standbys()) [[unlikely]] {
+        note_exported_snapshot(session, what);
+        if (runs_on_standby(session)) {
+            return;
+        }
+    }
     const bool by_words = what.kind == StatementKind::unknown || what.kind == StatementKind::do_block;
     const bool defines = !by_words && ((effects & (kDdl | kPinTempObject)) != 0 || has_code_with_ddl_);
     if (by_words) {
@@ -139,6 +145,9 @@ void TableChanges::note_unknown_tables(Session &session) {
 
 // Records a statement whose text is not known, and which may therefore change any table.
 void TableChanges::note_unread(Session &session) {
+    if (runs_on_standby(session)) {
+        return;
+    }
     note_unknown_tables(session);
     add_to_commit(session, *session.server());
     announce_ddl(session);

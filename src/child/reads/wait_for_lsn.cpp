@@ -191,6 +191,10 @@ Result<std::string_view> wait_for_lsn(Session &session, PoolerSettings &settings
     const int64_t arrival_us = resumed != nullptr ? resumed->arrival_us : now_us;
     int64_t left_us = wait->timeout_us - (now_us - arrival_us);
     if (wait->mode == LsnWait::Mode::standby_replay) {
+        if (runs_on_standby(session) && session.server()->busy() &&
+            nodes[session.server()->node()].visible_lsn < wait->lsn) {
+            return Error{"WAIT FOR LSN cannot wait in a transaction that is open on a standby", "25001"};
+        }
         const int64_t max_wait_us = worker.routing().balancing().max_wait_us;
         left_us = std::min(left_us, arrival_us + max_wait_us - now_us);
         if (left_us <= 0 || session.server() != nullptr || !expects_replay(nodes, wait->lsn, max_wait_us)) {

@@ -40,7 +40,7 @@ class Choice {
             return keeps_up(node) && node.confirmed_until_us > need_.arrival_us &&
                    (mark_us == 0 || node.fresh_until_us > mark_us);
         }
-        if (!how_.fresh) {
+        if (!how_.fresh || session_.stale) {
             return true;
         }
         // A session that changes to another standby must not see older data than on the previous one.
@@ -71,11 +71,7 @@ class Choice {
     bool hinders(const RoutingNode &node) const {
         return (node.replay_is_blocked || (need_.may_be_long && node.cancels_reads)) && nodes_.has_primary();
     }
-    bool lags(int index) const {
-        const RoutingNode &node = nodes_[index];
-        return (how_.max_lag_bytes != 0 && (!node.lag_known || node.lag_bytes > how_.max_lag_bytes)) ||
-               (how_.max_delay_us != 0 && (node.delay_us < 0 || node.delay_us > how_.max_delay_us));
-    }
+    bool lags(int index) const { return how_.lags(nodes_[index]); }
     bool keeps_up(const RoutingNode &node) const {
         return node.proven_lag_us >= 0 && node.proven_lag_us <= how_.max_wait_us && nodes_.has_primary();
     }

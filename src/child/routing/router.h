@@ -7,6 +7,7 @@
 // transaction, while the client's BEGIN, if any, stays deferred. The first statement that is not a plain read opens the
 // transaction on the primary. The session then stays on that server connection until the transaction ends, and needs no
 // routing. RouteSession records this (`stay_reason`) only for the counters and for EXPLAIN ROUTE.
+// Standby sessions (../reads/standby_sessions.h) do not use the router.
 #pragma once
 
 #include "child/routing/topology.h"
@@ -81,6 +82,9 @@ enum class DefaultIsolation : uint8_t {
     serializable,    // a standby refuses every statement
 };
 
+// How far the next message of a standby session has got in finding its server (../reads/standby_sessions.h).
+enum class StandbyWait : uint8_t { none, begun, over };
+
 // What the router keeps in a session. Times are microseconds of the monotonic clock.
 struct RouteSession {
     // The session's mark: when its latest possible write completed, or 0 if it has not written.
@@ -96,7 +100,9 @@ struct RouteSession {
     int64_t changed_us = std::numeric_limits<int64_t>::max();
     // When the session's role or database defaults last changed. A standby that is less fresh has the old settings.
     int64_t defaults_us = 0;
-    int64_t next_wait_us = 0; // before this time, no read waits for a standby (../reads/replay_waits.h)
+    // Before this time, no read waits for a standby (../reads/replay_waits.h). In a standby session, `standby_wait`
+    // has begun at this time.
+    int64_t next_wait_us = 0;
     int16_t read_from = -1;
     uint16_t read_server = 0; // the low bits of that standby's id, because a node can lead to another server later
     RedirectTarget redirect;
@@ -110,6 +116,8 @@ struct RouteSession {
     bool chosen_by_preference = false; // a redirect preference list determined `chosen`
     bool untracked_statement = false;  // since the last ticket: WAIT FOR LSN, or a statement not checked for writes
     bool strict = false;               // the session's reads are strict
+    bool stale = false;                // read_your_writes is off for the session's database or user
+    StandbyWait standby_wait = StandbyWait::none;
 };
 
 // Random numbers for decide_route(): fast, but not cryptographically secure.
@@ -141,6 +149,10 @@ struct LoadBalancing {
     int64_t max_delay_us = 0;   // 0 means no limit
     int64_t max_wait_us = 0;    // read_your_writes_wait
 
+    bool lags(const RoutingNode &node) const {
+        return (max_lag_bytes != 0 && (!node.lag_known || node.lag_bytes > max_lag_bytes)) ||
+               (max_delay_us != 0 && (node.delay_us < 0 || node.delay_us > max_delay_us));
+    }
     static LoadBalancing of(const Config &config);
 };
 
@@ -221,7 +233,10 @@ class NodeChoice {
     uint32_t left() const { return left_; }
 
     void begin_read() { state_ = State::sent; }
-    void handled(size_t bytes) { left_ -= static_cast<uint32_t>(std::min<size_t>(bytes, left_)); }
+    void handled(size_t bytes) {
+        left_ -= static_cast<uint32_t>(std::min<size_t>(bytes, left_));
+        memory_.standby_wait = StandbyWait::none;
+    }
     void refuse() { state_ = State::refused; } // the standby refused; the request is retried when the lease ends
     // Marks the request for a retry. Returns the number of its unhandled bytes, which the retry replaces too.
     uint32_t retry() {
@@ -230,6 +245,7 @@ class NodeChoice {
     }
     // Call when the request has been answered or lost.
     void end() {
+        memory_.standby_wait = StandbyWait::none;
         left_ = 0;
         state_ = State::none;
     }

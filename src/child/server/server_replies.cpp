@@ -557,9 +557,10 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
 }
 
 // Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
-// the server connection and not the session.
+// the server connection and not the session. A standby session gets the true value.
 std::string_view ServerConnection::client_visible_value(std::string_view name, std::string_view value) const {
-    return name == "in_hot_standby" && !pools_.is_on_primary(*this) ? std::string_view("off") : value;
+    return name == "in_hot_standby" && !pools_.is_on_primary(*this) && pool_.routes_reads() ? std::string_view("off")
+                                                                                            : value;
 }
 
 } // namespace pgbalancer

@@ -242,7 +242,7 @@ void Session::handle_input() {
 // -- Waiting for a server connection.
 
 int Session::wanted_node() const {
-    if (node_choice.is_chosen()) {
+    if (node_choice.is_chosen() || pool_->is_for_standbys()) {
         return node_choice.route().node;
     }
     const int standby =
@@ -252,7 +252,7 @@ int Session::wanted_node() const {
 
 int Session::primary() const { return worker.pools().primary_of(*pool_); }
 
-bool Session::has_standbys() const { return worker.topology().any_standby() && !pool_->is_plain(); }
+bool Session::has_standbys() const { return worker.topology().any_standby() && pool_->routes_reads(); }
 
 void Session::change_pool(Pool &successor) {
     if (sequence_draws != 0) {

@@ -15,6 +15,7 @@
 #include "child/protocol/endpoint.h"
 #include "child/protocol/wire.h"
 #include "child/reads/standby_reads.h"
+#include "child/reads/standby_sessions.h"
 #include "child/routing/router.h"
 #include "child/sequences/sequence_values.h"
 #include "child/server/server_connection.h"

@@ -83,6 +83,8 @@ bool SessionTransfer::carry(StateArchive &archive, Session &session) {
         archive.text(session.last_statement() ? session.last_statement()->shown_text() : std::string_view());
     const std::string database_name(archive.text(session.database_name()));
     const std::string user(archive.text(session.pool() != nullptr ? session.pool()->user() : std::string_view()));
+    const SessionTarget target =
+        archive.value(session.pool() != nullptr ? session.pool()->target().sessions : SessionTarget::primary);
     if (archive.is_restoring()) {
         if (!tls.view().empty()) {
             session.tls_ = std::make_unique<KernelTls>(session.descriptor(), tls);
@@ -98,7 +100,7 @@ bool SessionTransfer::carry(StateArchive &archive, Session &session) {
         if (!shown.empty()) {
             session.note_statement(worker.statements().classify(shown, {})); // the cache shares it among sessions
         }
-        session.pool_ = &worker.pools().find_or_make(database_name, user);
+        session.pool_ = &worker.pools().find_or_make(database_name, user, target);
         if (session.login.client_user() == nullptr && session.pool()->user() != user) { // as in Session::change_pool()
             session.login.set_client_user(user);
         }

@@ -217,6 +217,9 @@ bool Session::must_wait(char type) {
         await(Wait::ready);
         return true;
     }
+    if (server_ != nullptr && pool_->is_for_standbys() && starts_work(type)) [[unlikely]] {
+        return !may_start() || !may_continue_standby_session(*this);
+    }
     if (server_ == nullptr || (pins_ == kNotPinned && !worker.pools().is_held(server_->node())) || !starts_work(type)) {
         return false;
     }
@@ -347,6 +350,9 @@ bool Session::lease(std::string_view data) {
 bool Session::request_server() {
     if (!std::exchange(repeats_request_, false)) {
         waiting_since_ms_ = worker.turn_ms();
+    }
+    if (pool_->is_for_standbys() && !place_standby_session(*this)) [[unlikely]] {
+        return false;
     }
     ServerConnection *server = worker.pools().lease(*this, wanted_node());
     if (server == nullptr) {

@@ -19,6 +19,7 @@
 namespace pgbalancer {
 
 class Session;
+struct RouteSession;
 struct CommandContext;
 
 // Whether a Query or Parse is buffered and classified. A larger one is streamed and assumed to do anything. The limit
@@ -66,6 +67,7 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
 size_t on_large_message(Session &session, MessageHeader header, std::string_view data);
 
 // -- Choosing the node (node_selection.cpp).
+RouteSession &route_state_of(Session &session);
 bool ensure_server(Session &session);
 bool ensure_server_for_batch(Session &session, std::string_view data);
 bool route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes);

@@ -401,6 +401,9 @@ void note_new_code(Session &session) {
 bool settle_traces(Session &session) {
     Lease &lease = session.this_lease;
     lease.waits_in_queue = false;
+    if (lease.exports_snapshot) {
+        forget_exported_snapshot(session);
+    }
     if (std::exchange(lease.statements.deallocating, nullptr)) {
         lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }

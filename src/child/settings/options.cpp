@@ -247,9 +247,10 @@ void PoolerOptions::note_node(Session &session) {
          tries > 0 && !session.pool()->is_plain() && !session.worker.shared().read_node(session.server()->node(), node);
          tries--) {
     }
-    wanted->note_executing_node(session.pool()->is_plain() ? session.server()->address_text() : address_of(node),
-                                name_of(session.node_choice.is_read() ? NodeRole::standby : NodeRole::primary),
-                                route_reason(session));
+    wanted->note_executing_node(
+        session.pool()->is_plain() ? session.server()->address_text() : address_of(node),
+        name_of(session.node_choice.is_read() || runs_on_standby(session) ? NodeRole::standby : NodeRole::primary),
+        route_reason(session));
 }
 
 // Sends the wanted reports ahead of a server's ReadyForQuery. Returns false if that message must wait for the ticket.

@@ -315,7 +315,9 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     const RoutingNeed need = context.need_of(statement, text);
     RouteSession state = context.route;
     state.changed_us = worker.last_change_us();
-    Route route = decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.rng().next());
+    Route route = context.fixed_route
+                      ? *context.fixed_route
+                      : decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.rng().next());
     if (context.node >= 0) {
         route.node = context.node;
     }

@@ -34,6 +34,7 @@ struct CommandContext {
     const ParameterSet &reported;                  // the values that the client got in ParameterStatus messages
     std::span<const std::string> plain_hosts = {}; // empty unless the session's database is on a plain server
     uint16_t plain_port = 0;
+    std::optional<Route> fixed_route = {}; // of all statements of a standby session
     std::function<RoutingNeed(const StatementRef &, std::string_view text)> need_of = {}; // of a Query, in this session
 };
 

@@ -342,6 +342,15 @@ void Database::take_check(bool primary, int64_t sent_ms, const CatalogDigest *an
     }
 }
 
+void Database::follow_replay(int64_t replayed_us) {
+    const CatalogVersionShm &of_primary = shared_.catalog_version(name_);
+    const int64_t ddl_us = std::min(replayed_us, of_primary.changed_us.load());
+    if (ddl_us > replayed_ddl_us_ && &of_primary != &version) { // two names can share a version
+        replayed_ddl_us_ = ddl_us;
+        version.note_unknown_change(monotonic_now_us());
+    }
+}
+
 void Database::note_bypass(int64_t time_us) {
     raise_time(version.bypassed_us, time_us);
     version.definitions.fetch_add(1, std::memory_order_acq_rel);

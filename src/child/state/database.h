@@ -97,6 +97,9 @@ class Database {
     // -- Reading the catalog. One worker at a time does so.
     // Whether the snapshot covers the DDL that had ended at this time.
     bool covers(int64_t time_us) const { return facts.loaded() && facts.snapshot().read_us > time_us; }
+    // For the catalog of standby sessions: outdates the facts if a server that has all commits up to `replayed_us` has
+    // got new DDL from the primary.
+    void follow_replay(int64_t replayed_us);
     // Whether a statement that ended at this time may have run DDL with hidden state, which is not published yet.
     bool awaits_commit(int64_t ended_us) const;
     // Notes whether a catalog query is wanted. `expire_ms` is relcache_expire.
@@ -171,6 +174,7 @@ class Database {
 
     const std::string name_;
     const std::string qualified_name_;
+    int64_t replayed_ddl_us_ = 0; // see follow_replay()
     const SharedState &shared_;
     const uint64_t key_;
     uint64_t seen_version_ = UINT64_MAX;

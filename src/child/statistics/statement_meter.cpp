@@ -126,7 +126,7 @@ bool is_reason_to_stay(RouteReason reason) {
 [[gnu::always_inline]] inline uint64_t route_key(Session &session, RouteReason reason, uint32_t table) {
     uint64_t key = uint64_t{table} << 32 | kRouteTally | static_cast<uint64_t>(reason);
     if (reason <= RouteReason::lower_lag) {
-        key = session.node_choice.is_read() ? kStandbyTally : key;
+        key = session.node_choice.is_read() || session.pool()->is_for_standbys() ? kStandbyTally : key;
     } else if (reason <= RouteReason::in_transaction) { // the tally's texts can depend on the catalog and the pins
         key |= session.database().facts.stamp() << 32 | uint64_t{session.pins()} << 16;
     }
@@ -268,8 +268,9 @@ void count_failed_wait(Session &session, std::string_view sqlstate) {
 
 void count_deferred_begin(Session &session, const StatementRef &begin) {
     if (counts_statements(session)) {
-        const RouteReason reason =
-            session.node_choice.is_read() ? session.node_choice.route().reason : RouteReason::transaction;
+        const RouteReason reason = session.node_choice.is_read() || session.pool()->is_for_standbys()
+                                       ? session.node_choice.route().reason
+                                       : RouteReason::transaction;
         count_call(session, top_row(session, begin), begin, route_key(session, reason, 0), 0);
     }
 }

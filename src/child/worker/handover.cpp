@@ -494,14 +494,17 @@ void Handover::handle(ControlMessage &message) {
 void AccountSharing::select_worker(int worker) {
     target_ = worker;
     served_.clear();
+    connected_.clear();
     SharedState &shared = worker_.shared();
     for (int slot = 0; slot < static_cast<int>(shared.used_slots(worker)); slot++) {
         ConnectionInfo info;
         ConnectionLease lease;
         if (shared.connection(worker, slot).read(info, lease) &&
-            (info.node == worker_.pools().primary() || info.node == kPlainNode) &&
             (lease.state == ConnectionState::idle || lease.state == ConnectionState::active)) {
-            served_.insert(info.pool);
+            connected_.insert(info.pool);
+            if (info.node == worker_.pools().primary() || info.node == kPlainNode) {
+                served_.insert(info.pool);
+            }
         }
     }
     std::erase_if(requests_,
@@ -510,7 +513,7 @@ void AccountSharing::select_worker(int worker) {
 
 bool AccountSharing::can_serve(const Session &session, ControlChannel &inbox) {
     const Account account{session.pool()->name(), session.pool()->user()};
-    if (served_.contains(session.pool()->row())) {
+    if ((session.pool()->is_for_standbys() ? connected_ : served_).contains(session.pool()->row())) {
         return true;
     }
     const bool asked = std::ranges::any_of(

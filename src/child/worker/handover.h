@@ -64,7 +64,8 @@ class AccountSharing {
 
     ServingWorker &worker_;
     int target_ = -1;
-    std::set<int> served_; // rows of pools
+    std::set<int> connected_; // the rows of the pools that have a connection to any node at that worker
+    std::set<int> served_;    // rows of pools
     std::vector<OpenRequest> requests_;
 };
 

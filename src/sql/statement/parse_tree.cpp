@@ -326,7 +326,7 @@ class Collector {
                 if (function.name == "lo_get") { // a hint may send lo_get() to a standby, so note what it reads
                     what_.relations.emplace_back("pg_catalog.pg_largeobject");
                 }
-                if (function.schema.empty()) {
+                if (function.schema.empty() || function.name == "pg_export_snapshot") { // for standby sessions
                     what_.builtins.emplace_back(function.name);
                 }
                 return;
