@@ -385,7 +385,7 @@ constexpr Parameter kTable[] = {
     {"database_query_wait_timeout", database_entries, optional_seconds(&DatabaseConfig::query_wait_timeout), kReload,
      "Overrides query_wait_timeout for database N."},
     {"database_read_your_writes", database_entries, optional_choice<&DatabaseConfig::read_your_writes>(kStrictOrOff), kReload,
-     "Overrides read_your_writes for database N."},
+     "Applies read_your_writes = strict or off to database N."},
     {"database_target", database_entries, optional_choice<&DatabaseConfig::target>(kSessionTargets), kReload,
      "The server on which new sessions of database N run their transactions.",
      "With 'standby', sessions never use the primary. With 'prefer-standby', they use it read-only if no standby is usable. Empty means "
@@ -431,7 +431,7 @@ constexpr Parameter kTable[] = {
     {"user_client_idle_timeout", user_entries, optional_seconds(&UserConfig::client_idle_timeout), kReload,
      "Overrides client_idle_limit for user N."},
     {"user_read_your_writes", user_entries, optional_choice<&UserConfig::read_your_writes>(kStrictOrOff), kReload,
-     "Overrides read_your_writes and database_read_your_writesN for user N."},
+     "Applies read_your_writes = strict or off to user N, in every database."},
     {"user_target", user_entries, optional_choice<&UserConfig::target>(kSessionTargets), kReload,
      "Overrides database_targetN for user N."},
 

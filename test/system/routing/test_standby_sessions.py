@@ -114,12 +114,14 @@ def test_a_database_name_has_a_target_unless_the_user_has_another(start, log_in)
 @both_modes
 def test_all_jobs_of_a_parallel_dump_use_one_standby(start, trio, tmp_path, mode):
     with trio.database("dumped") as dbname:
+        trio.primary.query(f"ALTER DATABASE {dbname} SET log_statement = 'all'")
         trio.primary.query(";".join(f"CREATE TABLE t{n} AS SELECT 'row {n}'" for n in range(4)), dbname=dbname, user="app")
         balancer = start(num_init_children=2, pool_mode=mode)
         for run in "abc":
             dump = [postgres_program("pg_dump"), "-Fd", "-Z0", "-j4", "-f", tmp_path / run]
-            subprocess.run([*dump, balancer.conninfo(dbname=dbname, target_session_attrs="standby")], check=True, timeout=60)
+            subprocess.run([*dump, balancer.conninfo(dbname=dbname)], check=True, timeout=60)
             assert sorted(file.read_text()[:5] for file in (tmp_path / run).glob("[0-9]*.dat")) == [f"row {n}" for n in range(4)]
+        assert [any("COPY public.t0" in server.log_text() for server in part) for part in ([trio.primary], trio.standbys)] == [False, True]
 
 
 def test_explain_route_and_the_reports_name_the_standby(start, trio, log_in):
