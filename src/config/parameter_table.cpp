@@ -433,7 +433,7 @@ constexpr Parameter kTable[] = {
     {"user_read_your_writes", user_entries, optional_choice<&UserConfig::read_your_writes>(kStrictOrOff), kReload,
      "Applies read_your_writes = strict or off to user N, in every database."},
     {"user_target", user_entries, optional_choice<&UserConfig::target>(kSessionTargets), kReload,
-     "Overrides database_targetN for user N."},
+     "Like database_targetN, for user N. It takes precedence over the database's target."},
 
     // --- Console ---
     {"admin_users", console, ListType{&Config::admin_users, ListKind::names}, kGuardedReload,
