@@ -153,11 +153,10 @@ StayReason stay_reason_of(const Session &session) {
 RoutingNeed need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope) {
     RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(),
                                               scope, [&session] { return search_path_of(session); });
-    if (scope != LocalScope::none && (need.why == RouteReason::transaction || need.why == RouteReason::session) &&
+    if (scope != LocalScope::none && need.why == RouteReason::session &&
         LocalSettings::can_keep(session, statement->what(), text)) {
-        need.standby = need.sets_locally = true;
+        need.standby = need.sets_locally = need.sets_for_session = true;
         need.queries = false;
-        need.sets_for_session = statement->what().kind == StatementKind::set;
     }
     return need;
 }

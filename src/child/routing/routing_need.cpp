@@ -148,6 +148,8 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool know
                    ? RouteReason::transaction
                    : reason_of(what.kind);
     need.changes = may_change(what, effects);
+    need.sets_locally = what.kind == StatementKind::savepoint; // it is repeated like a local setting
+    need.queries &= !need.sets_locally;
     return need;
 }
 

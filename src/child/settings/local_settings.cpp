@@ -10,10 +10,9 @@ namespace pgbalancer {
 
 // A custom setting is left out: once set, it keeps a connection from the sessions that lack it (ConnectionSettings).
 bool LocalSettings::can_keep(const Session &session, const Classification &what, std::string_view text) {
-    return what.kind == StatementKind::savepoint ||
-           (what.kind == StatementKind::set && is_repeatable_setting(what.name) &&
-            what.name.find('.') == std::string::npos && !session.pool()->shares_state() &&
-            is_simple_set(what, what.effects, without_comments(text), session.settings.has_role()));
+    return what.kind == StatementKind::set && is_repeatable_setting(what.name) &&
+           what.name.find('.') == std::string::npos && !session.pool()->shares_state() &&
+           is_simple_set(what, what.effects, without_comments(text), session.settings.has_role());
 }
 
 bool LocalSettings::has(Kind kind) const { return std::ranges::count(kept_, kind, &Statement::kind) != 0; }

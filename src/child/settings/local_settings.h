@@ -26,7 +26,7 @@ class LocalSettings {
     // `reported` are the parameters that the client has been told so far.
     explicit LocalSettings(ParameterSetRef reported) : reported_before_(std::move(reported)) {}
 
-    // Whether the statement is a savepoint command or a SET without LOCAL that can be kept here.
+    // Whether the statement is a SET without LOCAL that can be kept here.
     static bool can_keep(const Session &session, const Classification &what, std::string_view text);
 
     bool empty() const { return kept_.empty(); }
