@@ -3,7 +3,8 @@
 // TokenFolder sits between scan_tokens() and an Output (the hash or the canonical text). INSERT … VALUES with any
 // number of rows, or an IN list of any length, becomes one cache entry and a small text for the parser:
 //   - of `constant , constant , constant …` the first two stay (NULLIF and OVERLAPS need two);
-//   - of `( … ) , ( … )` with the same tokens inside, the first group stays; all constants count as equal;
+//   - of `( … ) , ( … )` with the same tokens inside, the first group stays; all constants count as equal. Outside
+//     parentheses, a group is also compared with the first kMaxRows different groups of its list;
 //   - after a comma or an opening parenthesis, a number loses its sign and becomes an integer. There NULL, TRUE and
 //     FALSE become constants if a comma or closing parenthesis follows, except in a call of set_config: its
 //     arguments show whether the setting is local to the transaction, and whether it is reset.
@@ -19,6 +20,7 @@
 
 #include "sql/text/token_reader.h"
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <string_view>
@@ -103,6 +105,7 @@ template <class Output> class TokenFolder {
 
   private:
     static constexpr size_t kDeepest = 8; // groups nested more deeply are not compared
+    static constexpr size_t kMaxRows = 32;
     static constexpr std::string_view kSetConfig = "set_config";
     // The kind of the last token. A run is a list of constants separated by commas.
     enum class Last : uint8_t {
@@ -143,9 +146,18 @@ template <class Output> class TokenFolder {
         }
         TokenRange &before = closed_[depth_];
         const TokenRange now{open_[depth_], out_.position()};
-        if (neighbours_[depth_] && out_.can_rewind(before.begin) && out_.same(before, now)) {
+        const auto is_same = [&](const TokenRange &earlier) {
+            return out_.can_rewind(earlier.begin) && out_.same(earlier, now);
+        };
+        if (neighbours_[depth_] &&
+            (is_same(before) || (depth_ == 0 && std::any_of(rows_, rows_ + row_count_, is_same)))) {
             out_.truncate(before.end);
         } else {
+            if (depth_ == 0 && !neighbours_[0]) {
+                row_count_ = 0;
+            } else if (depth_ == 0 && row_count_ < kMaxRows) {
+                rows_[row_count_++] = before;
+            }
             before = now;
             closed_known_ |= 1U << depth_;
         }
@@ -176,6 +188,9 @@ template <class Output> class TokenFolder {
     size_t open_[kDeepest];
     bool neighbours_[kDeepest];
     TokenRange closed_[kDeepest];
+    // The groups before closed_[0] in its list. Rows of VALUES differ where one has a cast, and another NULL.
+    size_t row_count_ = 0;
+    TokenRange rows_[kMaxRows];
 };
 
 } // namespace pgbalancer
