@@ -127,9 +127,8 @@ bool choose_route(Session &session, RoutingNeed &need, size_t bytes) {
         note_route(memory, route, nodes);
     }
     session.node_choice.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
-    // A busy table takes only this read to the primary, and the transaction stays deferred. But the primary would
-    // commit a hidden write that a standby refuses, so the read's code must be known.
-    if (route.table != kNoTable && session.transaction.deferred() && need.standby && !need.has_unknown_tables &&
+    // A busy table takes only this read to the primary, and the transaction stays deferred.
+    if (route.table != kNoTable && session.transaction.deferred() && need.standby && !need.opens_on_primary &&
         route.node >= 0) {
         session.node_choice.choose_as_read(bytes);
     }
@@ -334,6 +333,7 @@ class BatchScan {
         CachedStatement &statement = *bound_->statement();
         const bool is_limited = row_limit != 0 && !session_.transaction.none() && obeys_row_limit(statement.what());
         need_.several |= std::exchange(has_executed_, true);
+        need_.opens_on_primary |= is_limited && statement.row_limit_pause.length != 0; // or it might run there twice
         must_end_ = is_limited || is_plain_commit(statement.what());
         return !is_limited || !skips_standby_for_limit(statement);
     }

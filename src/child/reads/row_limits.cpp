@@ -13,8 +13,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kMaxRowsBeyondLimit = 100;
-constexpr int kShortestPause = 4; // in runs of the statement
-constexpr int kLongestPause = 1024;
+constexpr int kLongestPause = 1024; // in runs of the statement
 
 } // namespace
 
@@ -34,7 +33,8 @@ bool skips_standby_for_limit(CachedStatement &statement) {
 
 void note_exceeded_limit(CachedStatement &statement) {
     CachedStatement::RowLimitPause &pause = statement.row_limit_pause;
-    pause.left = pause.length = static_cast<uint16_t>(std::clamp(4 * pause.length, kShortestPause, kLongestPause));
+    pause.left = pause.length; // one large result among small ones causes no pause
+    pause.length = static_cast<uint16_t>(std::min(4 * pause.length + 2, kLongestPause));
 }
 
 void guard_row_limit(Session &session, std::string_view portal) {

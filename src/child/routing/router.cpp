@@ -312,7 +312,7 @@ void RoutingNeed::merge(const RoutingNeed &other) {
     queries |= other.queries;
     sets_locally |= other.sets_locally;
     may_be_long |= other.may_be_long;
-    has_unknown_tables |= other.has_unknown_tables;
+    opens_on_primary |= other.opens_on_primary;
     sets_for_session |= other.sets_for_session;
     visible_lsn = std::max(visible_lsn, other.visible_lsn);
     if (other.table_mark_us > table_mark_us) {

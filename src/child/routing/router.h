@@ -38,7 +38,7 @@ struct RoutingNeed {
     bool hintable = true;                    // a hint may send the statement to a standby even if !standby
     bool sets_locally = false;               // changes settings for the deferred transaction (LocalSettings)
     bool may_be_long = false;                // avoids a standby that cancels long reads
-    bool has_unknown_tables = false;         // may run code that pgbalancer cannot read
+    bool opens_on_primary = false;           // on the primary, the read opens the deferred transaction
     bool sets_for_session = false;           // with `sets_locally`: a commit makes the setting last
     RoutingHint hint = RoutingHint::none;
     uint16_t hint_node = 0;

@@ -36,7 +36,7 @@ void check_local_settings(RoutingNeed &need, const Classification &what, std::st
 inline void add_table_marks(RoutingNeed &need, const StatementTables &tables, const CatalogFacts &facts,
                             const TableMarksShm &marks) {
     const TableSet &read = tables.read;
-    need.has_unknown_tables = read.unknown();
+    need.opens_on_primary = read.unknown(); // unknown code may write, which only a standby would refuse
     need.table = facts.unknown_change_key();
     need.table_mark_us =
         std::max({marks.of_database(kAllDatabases),

@@ -574,8 +574,9 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     const Refusal refusal = report.fatal()              ? Refusal::temporary
                             : guard_->is_beyond_limit() ? Refusal::row_limit
                                                         : refusal_of(report.sqlstate, report.routine);
-    // A client that has set lock_timeout must not wait for a primary to return.
-    if (refusal == Refusal::none || (report.sqlstate == "55P03" && !worker_.topology().has_primary())) {
+    // A client that has set lock_timeout must not wait for a primary to return. The primary's own error would recur.
+    if (refusal == Refusal::none || (report.sqlstate == "55P03" && !worker_.topology().has_primary()) ||
+        (refusal != Refusal::row_limit && !report.fatal() && pools_.is_on_primary(*this))) {
         release_held();
         return false;
     }

@@ -305,7 +305,8 @@ std::optional<size_t> on_command_batch(Session &session, std::string_view data) 
         const std::string_view rest = data.substr(pos);
         const bool has_header = rest.size() >= kHeaderBytes;
         const MessageHeader header = has_header ? read_header(rest.data()) : MessageHeader{};
-        if (((header.type == 'P' || header.type == 'B') && batch.is_begin() && session.has_standbys()) ||
+        if (((header.type == 'P' || header.type == 'B' || header.type == 'Q') && batch.is_begin() &&
+             session.has_standbys()) ||
             (batch.is_deallocate() && (header.type != 'S' || !may_answer_here(session)))) {
             return batch.answer(false) ? std::optional(pos) : std::nullopt;
         }

@@ -150,6 +150,12 @@ def test_a_begin_in_the_batch_of_the_first_statement_stays_deferred(client):
     assert read(client, batch((READ,))) == Read([[b"a"]], "standby", "balanced")
 
 
+def test_a_begin_without_a_sync_before_a_query_stays_deferred(client):
+    """pgjdbc 42.5 sends this with autosave."""
+    client.ask(fe.extended("BEGIN"), fe.query("SAVEPOINT s"))
+    assert read(client, batch((READ,))).role == "standby"
+
+
 def test_a_portal_can_be_executed_in_a_later_batch(client):
     client.rows("BEGIN")
     client.ask(fe.parse("", READ), fe.bind("", ""), fe.sync())

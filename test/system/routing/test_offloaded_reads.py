@@ -92,6 +92,13 @@ def test_a_busy_table_takes_only_its_own_read_to_the_primary(client, oracle, beg
     assert oracle.rows(f"{count} WHERE note = 'undone'") == [[b"0"]]
 
 
+def test_a_read_of_a_busy_table_waits_for_a_lock_only_once(client, oracle):
+    for sql in "INSERT INTO visits VALUES ('busy')", "SET lock_timeout = '10ms'", "BEGIN":
+        client.rows(sql)
+    oracle.rows("BEGIN; LOCK visits")
+    assert read(client, fe.query("TABLE visits")) == Read(["55P03"], "primary", "read your writes: visits")
+
+
 def test_a_hidden_write_in_a_read_of_a_busy_table_is_rolled_back(client, oracle):
     for sql in "INSERT INTO visits VALUES ('busy')", "BEGIN", "SELECT run('SELECT visit()') FROM visits", "ROLLBACK":
         client.rows(sql)
@@ -171,8 +178,8 @@ def test_fetchrow_of_asyncpg_reads_on_the_standby(target, client):
     asyncio.run(run())
 
 
-def test_a_statement_that_has_exceeded_its_limit_goes_to_the_primary_at_once(client):
-    for reason in "retried", "batch":
+def test_a_statement_that_keeps_exceeding_its_limit_goes_to_the_primary_at_once(client):
+    for reason in "retried", "retried", "batch":
         client.rows("BEGIN")
         assert read(client, limited("SELECT id AS exceeding FROM items ORDER BY 1", "c1", 2)) == Read([[b"1"], [b"2"]], "primary", reason)
         assert answer_in(client.ask(fe.execute("c1", 1), fe.sync())) == [[b"3"]]
