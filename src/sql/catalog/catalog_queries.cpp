@@ -187,13 +187,16 @@ found(kind, object, detail, schema, name, text) AS (
          (8 * (confdeltype IN ('c', 'n', 'd'))::int + 64 * (confupdtype IN ('c', 'n', 'd'))::int)::text
     FROM pg_constraint WHERE contype = 'f' AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))
   UNION ALL
-  -- The OIDs are those of the integers and uuid.
+  -- The OIDs are those of the timestamps and tsvector, which the triggers below fill in; then of the integers and uuid.
   SELECT 'key', 'w' || confrelid,
-         CASE WHEN attgenerated <> '' THEN 'generated' WHEN atttypid IN (20, 21, 23, 2950) THEN 'exact' ELSE '' END, 0, attname, ''
+         CASE WHEN attgenerated <> '' OR atttypid IN (1114, 1184, 3614) THEN 'generated'
+              WHEN atttypid IN (20, 21, 23, 2950) THEN 'exact' ELSE '' END, 0, attname, ''
     FROM (SELECT DISTINCT confrelid, unnest(confkey) AS number FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd')) k,
          LATERAL (SELECT attname, attgenerated, atttypid FROM pg_attribute WHERE attrelid = confrelid AND attnum = number OFFSET 0) a
   UNION ALL
-  SELECT 'before', 'w' || tgrelid, 'f' || tgfoid, 0, '', '' FROM pg_trigger WHERE tgtype & 19 = 19
+  SELECT 'before', 'w' || tgrelid, 'f' || tgfoid, 0, '', '' FROM pg_trigger
+   WHERE tgtype & 19 = 19 AND (SELECT prosrc NOT IN ('moddatetime', 'suppress_redundant_updates_trigger', 'tsvector_update_trigger_byid',
+                                                     'tsvector_update_trigger_bycolumn') FROM pg_proc WHERE oid = tgfoid)
   UNION ALL
   SELECT 'inherits', 'r' || inhrelid, 'r' || inhparent, 0, '', ''
     FROM pg_inherits WHERE (SELECT relkind <> 'I' FROM pg_class WHERE oid = inhparent)

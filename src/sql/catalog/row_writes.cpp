@@ -17,9 +17,19 @@ namespace {
 // Returns the columns that a PL/pgSQL trigger function may change in the row that it returns, or nullopt for any.
 std::optional<std::vector<uint32_t>> assigned_columns(const std::vector<SqlToken> &tokens) {
     const auto at = [&tokens](size_t i) { return i < tokens.size() ? tokens[i] : SqlToken(); };
-    const auto is_row = [](const SqlToken &token) {
-        return token.is_name() && (token.name() == "new" || token.name() == "old");
+    // NEW, OLD, and a variable that takes a copy of one.
+    std::vector<std::string> rows{"new", "old"};
+    const auto is_row = [&rows](const SqlToken &token) {
+        return token.is_name() && std::ranges::count(rows, token.name()) != 0;
     };
+    const auto copies_row = [&](size_t i) {
+        return at(i).is_name() && at(i + 1).is_any({":=", "="}) && is_row(at(i + 2)) && at(i + 3).is(";");
+    };
+    for (size_t i = 0; i < tokens.size(); i++) {
+        if (copies_row(i) && at(i - 1).is("begin")) {
+            rows.push_back(at(i).name());
+        }
+    }
     std::vector<uint32_t> columns;
     bool in_targets = false; // of INTO, FOR, FOREACH or GET DIAGNOSTICS; the list may end earlier
     for (size_t i = 0; i < tokens.size(); i++) {
@@ -33,7 +43,8 @@ std::optional<std::vector<uint32_t>> assigned_columns(const std::vector<SqlToken
                      (in_targets && !at(i).is_any({";", "(", "from"}));
         const bool is_assigned =
             in_targets || at(i - 1).is_any({";", ".", "begin", "declare", "then", "else", "loop", ">>"});
-        if (is_assigned && is_row(at(i))) {
+        const bool is_declared = at(i + 1).is("record") && at(i + 2).is(";");
+        if (is_assigned && is_row(at(i)) && !copies_row(i) && !is_declared) {
             if (!at(i + 1).is(".") || !at(i + 2).is_name()) {
                 return std::nullopt;
             }

@@ -23,6 +23,9 @@ PARENTS = {  # the type of the key, and further definitions
     "scaled": ("numeric", ""),
     "computed": ("int GENERATED ALWAYS AS (n + 1) STORED", ""),
     "stamped": ("int", TRIGGER % "IF NEW IS DISTINCT FROM OLD THEN NEW.n := NEW.id; END IF; RETURN NEW"),
+    "copied": ("int", TRIGGER % "r := NEW; r.n = 7; RETURN r"),
+    "searched": ("int", """ALTER TABLE {0} ADD t text, ADD v tsvector;
+        CREATE TRIGGER t BEFORE UPDATE ON {0} FOR EACH ROW EXECUTE FUNCTION tsvector_update_trigger(v, 'pg_catalog.simple', t)"""),
     "assigned": ("int", TRIGGER % "NEW.id = NEW.id + 1; RETURN NEW"),
     "selected": ("int", TRIGGER % "SELECT 1, OLD.id + 1 INTO NEW.n, NEW.id; RETURN NEW"),
     "replaced": ("int", TRIGGER % "r := NEW; r.id := r.id + 1; RETURN r"),
@@ -122,7 +125,7 @@ OTHER_COLUMN = "UPDATE {0} SET n = n + 1 WHERE id > 0"
 
 
 @pytest.mark.parametrize("parent, sql, cascades", [
-    ("plain", OTHER_COLUMN, False), ("plain", UPSERT, False), ("stamped", OTHER_COLUMN, False),
+    *[(parent, OTHER_COLUMN, False) for parent in ("plain", "stamped", "copied", "searched")], ("plain", UPSERT, False),
     ("plain", "UPDATE {0} SET (n, id) = (1, id + 1)", True), ("plain", UPSERT + " + 1", True), ("scaled", UPSERT, True),
     ("plain", "CALL count_up()", False), ("plain", "CALL renumber()", True), ("plain", "CALL raise('id')", True),
     *[(parent, OTHER_COLUMN, True) for parent in ("computed", "assigned", "selected", "replaced")],
