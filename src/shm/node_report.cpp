@@ -165,4 +165,17 @@ int id_of_node(const SharedState &shared, int index) {
     return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? node.id : -1;
 }
 
+uint64_t held_clients_of(const SharedState &shared, int row) {
+    uint64_t held = 0;
+    // The further rows share one gauge, which says nothing about a single pool.
+    for (int worker = 0; row < kOwnMetricsRows && worker < shared.worker_count(); worker++) {
+        held += counter_value(shared.pool_metrics(worker, row).held);
+    }
+    return held;
+}
+
+uint64_t waiting_clients_of(const SharedState &shared, int row) {
+    return shared.pool_total(row, &PoolCountersShm::waiting) + held_clients_of(shared, row);
+}
+
 } // namespace pgbalancer

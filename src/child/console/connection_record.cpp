@@ -37,7 +37,23 @@ int64_t wall_time_of(const Worker &worker, int64_t monotonic_ms) {
     return worker.now_us() - (worker.now_ms() - monotonic_ms) * 1000;
 }
 
+// Nearly every transaction of a standby session waits a moment. The session counts as active during that time.
+bool awaits_standby(const Session &session) {
+    constexpr int64_t kUsualStandbyWaitMs = 250;
+    const int64_t began_ms = standby_wait_began_ms(session);
+    return began_ms != 0 && session.worker.now_ms() - began_ms >= kUsualStandbyWaitMs;
+}
+
+bool is_shown_waiting(const Session &session) { return session.is_kept_waiting() || awaits_standby(session); }
+
+int64_t wait_began_ms(const Session &session) {
+    return awaits_standby(session) ? standby_wait_began_ms(session) : session.waiting_since_ms();
+}
+
 std::string_view awaited_by(const Session &session) {
+    if (awaits_standby(session)) {
+        return "standby";
+    }
     const Pools &pools = session.worker.pools();
     const int node = session.server() != nullptr ? session.server()->node() : session.wanted_node();
     const bool is_paused = session.pool()->is_paused() || pools.is_held(kPlainNode); // only a pause holds such servers
@@ -47,10 +63,10 @@ std::string_view awaited_by(const Session &session) {
 ConnectionRecord::Activity activity_of(const Session &session) {
     using enum ConnectionRecord::Activity;
     const ServerConnection *server = session.server();
-    if (session.is_kept_waiting()) {
+    if (is_shown_waiting(session)) {
         return waiting;
     }
-    if (session.buffer.is_waiting_for(Wait::schema_change)) {
+    if (session.buffer.is_waiting_for(Wait::schema_change) || standby_wait_began_ms(session) != 0) {
         return active;
     }
     if (server == nullptr) {
@@ -66,7 +82,7 @@ void set_activity(ConnectionRecord &record, const Session &session) {
     using enum ConnectionRecord::Activity;
     const ServerConnection *server = session.server();
     record.activity = activity_of(session);
-    const int64_t began_ms = record.activity == waiting                       ? session.waiting_since_ms()
+    const int64_t began_ms = record.activity == waiting                       ? wait_began_ms(session)
                              : record.activity == active && server != nullptr ? server->batch_began_ms()
                                                                               : 0;
     const int64_t since_ms = began_ms != 0 ? began_ms : session.activity_ms();
@@ -98,7 +114,7 @@ ListedConnection record_of(const Session &session) {
     using enum ConnectionRecord::State;
     ListedConnection record = record_of_socket(session, &session);
     record.state = session.pool() == nullptr     ? login
-                   : session.is_kept_waiting()   ? waiting
+                   : is_shown_waiting(session)   ? waiting
                    : session.server() != nullptr ? active
                                                  : idle;
     record.number = session.number();
@@ -106,7 +122,7 @@ ListedConnection record_of(const Session &session) {
     record.prepared_statements = static_cast<uint32_t>(session.statements.named().size());
     record.connected_us = session.connected_us();
     record.request_us = std::max(wall_time_of(session.worker, session.activity_ms()), record.connected_us);
-    record.wait_us = record.state == waiting ? (session.worker.now_ms() - session.waiting_since_ms()) * 1000 : 0;
+    record.wait_us = record.state == waiting ? (session.worker.now_ms() - wait_began_ms(session)) * 1000 : 0;
     record.remote = session.client_socket().value_or(PeerSocket());
     if (record.remote.address.is_local_socket()) {
         record.remote_pid = static_cast<uint32_t>(peer_credentials(session.descriptor()).value_or(ucred{}).pid);

@@ -4,6 +4,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <map>
@@ -86,7 +87,7 @@ std::vector<PoolState> read_pool_states(Worker &worker) {
         pool.is_listed = has_name && shared.pool_row(row).listed &&
                          (shared.is_pool_used(row) || worker.config().has_database(pool.database));
         pool.clients = shared.pool_total(row, &PoolCountersShm::clients);
-        pool.waiting = std::min(shared.pool_total(row, &PoolCountersShm::waiting), pool.clients);
+        pool.waiting = std::min(waiting_clients_of(shared, row), pool.clients);
         for (int each = 0; each < shared.worker_count() && pool.waiting > 0; each++) {
             const auto since_us = static_cast<int64_t>(shared.pool_counters(each, row).oldest_wait_us.load());
             pool.longest_wait_us = std::max(pool.longest_wait_us, since_us == 0 ? 0 : now_us - since_us);

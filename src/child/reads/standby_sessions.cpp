@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <chrono>
 #include <fmt/core.h>
+#include <optional>
 
 namespace pgbalancer {
 
@@ -17,6 +18,50 @@ constexpr int64_t kStandbyPollUs = 50'000;
 constexpr int64_t kOwnStandbyWaitUs = 500'000;
 // Published as the reason for which the session keeps its connection.
 constexpr std::string_view kExportedSnapshot = "exported snapshot";
+
+// A role may be new, so SET ROLE counts as a read.
+bool reads_nothing(const Classification &what) {
+    using enum StatementKind;
+    return what.kind == empty || what.kind == reset || what.kind == discard || what.kind == commit ||
+           what.kind == rollback || (what.kind == set && (what.effects & kSetsRole) == 0);
+}
+
+// Whether `data` begins with a whole Query or batch that reads nothing and opens no transaction.
+bool request_reads_nothing(Session &session, std::string_view data) {
+    constexpr size_t kLongestRequestBytes = 1024; // bounds the cost of looking ahead
+    std::optional<std::string_view> parsed;
+    const auto may_read = [&](std::string_view name) {
+        const ClientStatement *known = session.statements.find(name);
+        return name != parsed &&
+               (known == nullptr || !known->statement || !reads_nothing(known->statement->statement()->what()));
+    };
+    for (data = data.substr(0, kLongestRequestBytes); data.size() >= kHeaderBytes;) {
+        const MessageHeader header = read_header(data.data());
+        if (check_frontend_header(header) != FrontendCheck::ok || header.total() > data.size()) {
+            return false;
+        }
+        const std::string_view body = data.substr(kHeaderBytes, header.total() - kHeaderBytes);
+        const std::string_view first = until_nul(body);
+        const std::string_view second = until_nul(body.substr(std::min(first.size() + 1, body.size())));
+        bool reads = false;
+        switch (header.type) {
+        case 'Q': return reads_nothing(classify_for(session, first)->what());
+        case 'S': return true;
+        case 'P':
+            parsed = first;
+            reads = !reads_nothing(classify_for(session, second)->what());
+            break;
+        case 'B': reads = may_read(second); break;
+        case 'D': reads = first.starts_with('S') && may_read(first.substr(1)); break;
+        default: reads = header.type != 'E' && header.type != 'C' && header.type != 'H';
+        }
+        if (reads) {
+            return false;
+        }
+        data.remove_prefix(header.total());
+    }
+    return false;
+}
 
 // Returns the node on which the session's client has exported a snapshot, or -1.
 int node_with_snapshot(const Session &session) {
@@ -115,7 +160,7 @@ const char *StandbyChoice::obstacle(int index) const {
 }
 
 bool StandbyChoice::is_ready(int index) const {
-    if (index < 0 || index == nodes_.primary()) {
+    if (index < 0 || index == nodes_.primary() || memory_.reads_nothing) {
         return index >= 0;
     }
     // A login reads no data. It waits briefly, because its role or database may be new.
@@ -231,11 +276,17 @@ void follow_replayed_ddl(Session &session, int index) {
 
 } // namespace
 
+void note_standby_request(Session &session, std::string_view data) {
+    const bool is_idle = session.transaction.none() && (session.server() == nullptr || !session.server()->busy());
+    session.node_choice.memory().reads_nothing = is_idle && request_reads_nothing(session, data);
+}
+
 bool place_standby_session(Session &session) {
     RouteSession &memory = session.node_choice.memory();
-    if (std::exchange(memory.standby_wait, StandbyWait::begun) == StandbyWait::none) {
+    if (memory.standby_wait == StandbyWait::none) {
         memory.next_wait_us = monotonic_now_us();
     }
+    memory.standby_wait = StandbyWait::begun;
     StandbyChoice choice(session, memory.next_wait_us);
     const int node = choice.choose();
     if (!choice.is_ready(node)) {
@@ -279,6 +330,7 @@ void resume_standby_session(Session &session, int64_t poll_us) {
         follow_replayed_ddl(session, node); // before the statement is judged again
         session.repeat_server_request(false);
     } else if (choice.is_late()) {
+        session.worker.shared().pool_wait(session.pool()->row()).gave_up_ms = session.worker.now_ms();
         session.give_up_waiting(choice.error(node));
     } else {
         if (monotonic_now_us() >= poll_us) {
@@ -287,6 +339,12 @@ void resume_standby_session(Session &session, int64_t poll_us) {
         await_standby(session, poll_us);
     }
     session.worker.pools().flush_output();
+}
+
+int64_t standby_wait_began_ms(const Session &session) {
+    const RouteSession &memory = session.node_choice.memory();
+    const bool waits = session.buffer.is_waiting_for(Wait::replay) && memory.standby_wait == StandbyWait::begun;
+    return waits ? memory.next_wait_us / 1000 : 0;
 }
 
 Route expected_standby_route(Session &session) {

@@ -10,17 +10,22 @@
 #include "child/routing/router.h"
 
 #include <cstdint>
+#include <string_view>
 
 namespace pgbalancer {
 
 class Session;
 
+// Notes whether the request at the start of `data` needs the earlier commits. Call it before each message is handled.
+void note_standby_request(Session &session, std::string_view data);
 // Sets the route of the next transaction, or of the login. Returns false if the session waits.
 bool place_standby_session(Session &session);
 // For a session that has a server connection: whether its next message may be sent. If not, it waits or has ended.
 bool may_continue_standby_session(Session &session);
 // Continues, prolongs or fails the wait. `poll_us` is when the session was to look again at the latest.
 void resume_standby_session(Session &session, int64_t poll_us);
+// Returns when the session began to wait for a standby (monotonic), or 0 if it does not wait for one.
+int64_t standby_wait_began_ms(const Session &session);
 // For EXPLAIN ROUTE. The node is -1 if the session has none to wait for.
 Route expected_standby_route(Session &session);
 // Whether this is a standby session whose present connection leads to a standby.

@@ -119,7 +119,8 @@ struct RouteSession {
     bool untracked_statement = false;  // since the last ticket: WAIT FOR LSN, or a statement not checked for writes
     bool strict = false;               // the session's reads are strict
     bool stale = false;                // read_your_writes is off for the session's database or user
-    StandbyWait standby_wait = StandbyWait::none;
+    StandbyWait standby_wait : 2 = StandbyWait::none;
+    bool reads_nothing : 1 = false; // the next request of a standby session needs no earlier commit
 };
 
 // Random numbers for decide_route(): fast, but not cryptographically secure.

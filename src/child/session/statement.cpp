@@ -153,6 +153,9 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
             return *taken;
         }
     }
+    if (pool_->is_for_standbys()) [[unlikely]] {
+        note_standby_request(*this, data);
+    }
     if (must_wait(header.type)) {
         return 0;
     }

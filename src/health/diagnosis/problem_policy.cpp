@@ -235,9 +235,7 @@ std::optional<WaitExplanation> explain_lag(const LagFacts &facts) {
     ExplanationWriter writer(WaitCause::standby_lag, server.id);
     writer.say(fmt::format("Node {} ({}, port {}): {}.", server.id, server.host, server.port, remark), "");
     if (facts.is_paused) {
-        writer.advise("Unless the pause is intended, resume replay as a superuser. Read the standby's log first: if it "
-                      "has paused because a setting is too low, resuming stops the server.",
-                      psql_command(server, "SELECT pg_wal_replay_resume()"));
+        writer.advise_resuming_replay(server);
     } else if (facts.lacks_wal) {
         writer.advise("Check the standby's log, its disk and its network to the primary.");
     } else {

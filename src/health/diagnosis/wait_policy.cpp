@@ -18,6 +18,18 @@ using namespace wait_text;
 
 constexpr int64_t kAssumedRoom = 20; // free connections of a server that cannot be asked
 
+const char *standby_state_text(AwaitedStandby::State state) {
+    using enum AwaitedStandby::State;
+    switch (state) {
+    case paused: return "is behind, because replay is paused";
+    case blocked: return "is behind, because replay waits for a lock";
+    case unavailable: return "is not available";
+    case behind: return "is behind the primary";
+    case without_weight: return "has the weight 0";
+    default: return "is not known to be usable for them";
+    }
+}
+
 class Explainer : LockExplainer {
   public:
     explicit Explainer(const QueueFacts &facts) : LockExplainer(facts), pool_(facts.pools.front()) {
@@ -42,6 +54,7 @@ class Explainer : LockExplainer {
         case QueueLimit::pause:
         case QueueLimit::database_pause: explain_pause(); break;
         case QueueLimit::primary: explain_missing_primary(); break;
+        case QueueLimit::standby: explain_missing_standby(); break;
         default: explain_full_limit();
         }
         say(result_.queued != 0                   ? counted(result_.queued, "client is queued.", "clients are queued.")
@@ -152,6 +165,26 @@ class Explainer : LockExplainer {
             advise("Start the primary's server. \"bctl forecast\" shows why no standby takes its place.",
                    restarts ? fmt::format("bctl nodes restart {}", primary.node) : "",
                    restarts ? WaitRemedy::restart : WaitRemedy::none);
+        }
+    }
+
+    void explain_missing_standby() {
+        result_.cause = WaitCause::standby_lag;
+        result_.subject = -1;
+        say(fmt::format("Sessions wait for a standby {}.", since()));
+        for (const AwaitedStandby &standby : facts_.standbys) {
+            say(fmt::format("Node {} {}.", standby.server.id, standby_state_text(standby.state)), "");
+        }
+        const auto first = std::ranges::min_element(facts_.standbys, {}, &AwaitedStandby::state);
+        if (first == facts_.standbys.end()) {
+            advise("Add a standby, or give the sessions the target prefer-standby.");
+        } else if (first->state == AwaitedStandby::State::paused) {
+            advise_resuming_replay(first->server);
+        } else if (first->state == AwaitedStandby::State::blocked) {
+            advise("End the long transaction on that standby (\"bctl sessions\"). It holds up replay for "
+                   "max_standby_streaming_delay.");
+        } else {
+            advise("Check the standbys with \"bctl nodes\", and see their logs.");
         }
     }
 

@@ -81,6 +81,7 @@ enum class QueueLimit : uint8_t {
     pause,
     database_pause,
     primary,
+    standby,
     max_pool,
     pool_size,
     database_connections,
@@ -100,6 +101,14 @@ struct MissingPrimary {
     bool fails_over = false;  // pgbalancer will promote it without a request
     bool can_restart = false; // restart_command is set
     int64_t grace_ms = 0;     // shutdown_grace, if the server was shut down cleanly
+};
+
+// A node that standby sessions may be waiting for.
+struct AwaitedStandby {
+    // The states that an operator can mend most directly come first.
+    enum class State : uint8_t { paused, blocked, unavailable, behind, without_weight, unconfirmed };
+    State state = State::unconfirmed;
+    ServerActivity server = {}; // only the number and the address
 };
 
 // The parameters user_nameN and user_max_connectionsN.
@@ -130,6 +139,7 @@ struct QueueFacts {
     ServerLimit server_limit = ServerLimit::max_connections;
     std::string server_database = {}; // the first pool's database at the server
     MissingPrimary primary = {};
+    std::vector<AwaitedStandby> standbys = {};
 };
 
 WaitExplanation explain_wait(const QueueFacts &facts);

@@ -107,6 +107,12 @@ void ExplanationWriter::advise_stopping(const HeldList &culprits, std::string_vi
                        culprits, cancels ? WaitRemedy::cancel_sessions : WaitRemedy::end_sessions);
 }
 
+void ExplanationWriter::advise_resuming_replay(const ServerActivity &server) {
+    advise("Unless the pause is intended, resume replay as a superuser. Read the standby's log first: if it "
+           "has paused because a setting is too low, resuming stops the server.",
+           psql_command(server, "SELECT pg_wal_replay_resume()"));
+}
+
 WaitExplanation ExplanationWriter::finish(int64_t lasted_ms, std::string_view database, std::string_view user) {
     result_.waited_ms = lasted_ms;
     result_.database.set(database);

@@ -40,6 +40,7 @@ class ExplanationWriter {
     // `remedy` is cancel_sessions or end_sessions.
     void advise_on_sessions(std::string_view advice, const HeldList &sessions, WaitRemedy remedy);
     void advise_stopping(const HeldList &culprits, std::string_view afterwards);
+    void advise_resuming_replay(const ServerActivity &server);
     WaitExplanation finish(int64_t lasted_ms, std::string_view database = {}, std::string_view user = {});
 
   protected:

@@ -31,6 +31,27 @@ bool runs_statement(const HeldConnection &held) { return held.is_running && held
 
 bool is_about_connections(QueueLimit limit) { return limit >= QueueLimit::max_pool; }
 
+std::vector<AwaitedStandby> awaited_standbys(const SharedState &shared) {
+    using enum AwaitedStandby::State;
+    std::vector<AwaitedStandby> standbys;
+    for (const NodeReport &node : read_node_reports(shared)) {
+        if (node.is_primary) {
+            continue;
+        }
+        const NodeSnapshot &known = node.snapshot;
+        const bool is_available = known.is_used() && node.seen.silent_since_monotonic_us == 0;
+        standbys.push_back(
+            {.state = !is_available                     ? unavailable
+                      : node.details.replay_paused      ? paused
+                      : node.position.replay_is_blocked ? blocked
+                      : known.weight <= 0               ? without_weight
+                      : node.lag_bytes.value_or(0) > 0  ? behind
+                                                        : unconfirmed,
+             .server = {.id = known.id, .host = std::string(known.hostname.view()), .port = known.port}});
+    }
+    return standbys;
+}
+
 } // namespace
 
 WaitWatch::WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
@@ -94,7 +115,8 @@ void WaitWatch::find_troubles() {
         const bool is_known = troubles_.contains(row);
         // A queue that clients leave without a connection has not ended, although no wait in it gets long.
         const bool loses_clients = now_ms_ - shared_.pool_wait(row).gave_up_ms < kLimitLastsMs;
-        if (shut_out || loses_clients || now_ms_ - since_ms >= (is_known ? kLongWaitMs / 2 : kLongWaitMs)) {
+        if (shut_out || loses_clients || held_clients_of(shared_, row) > 0 ||
+            now_ms_ - since_ms >= (is_known ? kLongWaitMs / 2 : kLongWaitMs)) {
             found[row] = is_known ? troubles_[row] : Trouble{.since_ms = since_ms, .noticed_ms = now_ms_};
             found[row].is_shut_out = shut_out;
         }
@@ -103,6 +125,9 @@ void WaitWatch::find_troubles() {
     read_connections();
     for (auto &[row, trouble] : troubles_) {
         const QueueLimit limit = limit_of(row);
+        if (limit == QueueLimit::standby && trouble.limit != limit) {
+            trouble.noticed_ms = now_ms_; // a hold that has just ended looks the same until the workers' next tick
+        }
         if (limit != QueueLimit::unknown || now_ms_ - trouble.limit_ms >= kLimitLastsMs) {
             trouble.limit = limit;
             trouble.limit_ms = now_ms_;
@@ -211,6 +236,10 @@ QueueLimit WaitWatch::limit_of(int row) const {
     }
     if (primary != kPlainNode && lacks_primary()) {
         return QueueLimit::primary;
+    }
+    // Without a hold, only standby sessions wait outside the queue.
+    if (const uint64_t held = held_clients_of(shared_, row); held > 0 && 2 * held >= waiting_in(row)) {
+        return QueueLimit::standby;
     }
     const PoolWaitShm &refusal = shared_.pool_wait(row);
     if (troubles_.at(row).is_shut_out ||
@@ -512,6 +541,8 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
     if (queue.limit == QueueLimit::primary) {
         facts.primary = missing_primary(facts.waited_ms);
         facts.pools.front().queued += waiting_logins_;
+    } else if (queue.limit == QueueLimit::standby) {
+        facts.standbys = awaited_standbys(shared_);
     }
     return explain_wait(facts);
 }

@@ -10,6 +10,7 @@
 #include "health/diagnosis/activity_query.h"
 #include "health/diagnosis/problem_watch.h"
 #include "health/diagnosis/wait_policy.h"
+#include "shm/node_report.h"
 #include "shm/shared_state.h"
 
 #include <cstdint>
@@ -66,7 +67,7 @@ class WaitWatch {
     MissingPrimary missing_primary(int64_t waited_ms) const;
     PoolName name_of_pool(int row) const;
     bool is_plain(const std::string &database) const;
-    uint64_t waiting_in(int row) const { return shared_.pool_total(row, &PoolCountersShm::waiting); }
+    uint64_t waiting_in(int row) const { return waiting_clients_of(shared_, row); }
 
     EventLoop &loop_;
     SharedState &shared_;

@@ -81,6 +81,11 @@ NodeReport read_node_report(const SharedState &shared, int index);
 // Reports all current nodes. Skips nodes that a reload has removed, although they stay in the node table.
 std::vector<NodeReport> read_node_reports(const SharedState &shared);
 
+// The clients of a pool that wait outside its queue: for a standby, or on their own connection for the end of a hold.
+uint64_t held_clients_of(const SharedState &shared, int row);
+// Those clients and the queued ones.
+uint64_t waiting_clients_of(const SharedState &shared, int row);
+
 // Returns the index in the node table of the node with number `id` (N of backend_*N), or -1 if there is none.
 int index_of_node(const SharedState &shared, int id);
 // Returns the number (N of backend_*N) of the node at that index, or -1 if there is none.

@@ -42,6 +42,9 @@ PoolReport read_pool(const SharedState &shared) {
     pool.active = std::min(sum_of(shared, &WorkerCountersShm::active_connections), pool.capacity);
     pool.open = std::clamp(sum_of(shared, &WorkerCountersShm::server_connections), pool.active, pool.capacity);
     pool.waiting = sum_of(shared, &WorkerCountersShm::waiting) + sum_of(shared, &WorkerCountersShm::waiting_logins);
+    for (int row = 0; row < shared.pool_rows(); row++) {
+        pool.waiting += held_clients_of(shared, row);
+    }
     pool.clients = shared.clients_total();
     pool.hits = sum_of(shared, &WorkerCountersShm::reuses);
     pool.misses = sum_of(shared, &WorkerCountersShm::openings);

@@ -90,7 +90,9 @@ std::string lasting_queue(const SharedState &shared) {
     for (const WaitExplanation &why : shared.wait_explanations().value_or(std::vector<WaitExplanation>())) {
         if ((why.queued > 0 || why.cause == WaitCause::server_full) && why.waited_ms >= kLastingQueueMs &&
             why.cause != WaitCause::no_primary && why.remedy != WaitRemedy::resume) {
-            return fmt::format("clients wait for server connections ({})", name_of(why.cause));
+            return why.cause == WaitCause::standby_lag
+                       ? "clients wait for a standby"
+                       : fmt::format("clients wait for server connections ({})", name_of(why.cause));
         }
     }
     return "";

@@ -13,6 +13,7 @@ from support.freshness import answer_in, await_standby, pause_replay, read
 from support.moving_cluster import await_outcome, primary_of, status_of
 from support.postgres import PostgresCluster, postgres_program
 from support.raw_client import ConnectionClosed, cancel, connected
+from support.rest_client import RestClient
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -221,6 +222,54 @@ def test_a_transaction_that_has_timed_out_can_be_tried_again(start, trio, log_in
     resume(trio)
     session.rows("ROLLBACK")
     assert session.value(f"{REPORT}; {COUNTER}") == value
+
+
+@both_modes
+def test_only_statements_that_read_nothing_pass_a_lagging_standby(start, trio, log_in, mode):
+    session = log_in(start(pool_mode=mode, standby_wait_timeout="100ms"), options="-c work_mem=5MB")
+    assert answer_in(session.ask(fe.parse("ping", ""), fe.sync())) == []
+    fall_behind(trio)
+    requests = [fe.bind("", "ping") + fe.execute() + fe.sync()]
+    for sql in "-- ping", "SET work_mem = 7168", "RESET work_mem", "DISCARD ALL", "ROLLBACK", "COMMIT":
+        requests += [fe.query(sql), fe.extended(sql) + fe.sync()]
+    for request in requests:
+        session.send(request, fe.query(COUNTER))
+        assert [answer_in(session.receive_ready()) for _ in range(2)] == [[], ["57P03"]], request
+    setting = "SET work_mem = 7168"
+    assert answer(session, f"{setting}; {COUNTER}") == ["57P03"]
+    assert answer_in(session.ask(fe.extended(setting), fe.extended(COUNTER), fe.sync())) == ["57P03"]
+    session.send(fe.extended(setting), fe.flush())
+    assert not session.is_silent(10)
+    assert answer_in(session.ask(fe.extended(COUNTER), fe.sync())) == ["57P03"]
+    session.query("BEGIN")
+    session.query(setting)
+    assert answer(session, COUNTER) in (["57P03"], ["25P02"])
+
+
+@pytest.mark.parametrize(
+    "mode, reason", [("session", "replay is paused"), ("transaction", "replay waits for a lock"), ("transaction", "is not available")]
+)
+def test_a_long_wait_for_a_standby_is_shown_and_explained(start, trio, log_in, mode, reason):
+    balancer = start(pool_mode=mode, backend_weight2=0)
+    rest, session, report = RestClient(balancer.rest_port), log_in(balancer), log_in(balancer)
+    if "paused" in reason:
+        fall_behind(trio, 1)
+    elif "lock" in reason:
+        report.rows(f"BEGIN; {COUNTER}")
+        trio.primary.query("ALTER TABLE counter ALTER n SET DEFAULT 0")
+    else:
+        ctl(balancer, "nodes", "drain", "1")
+    session.send(fe.query("SELECT 1"))
+    await_condition(lambda: reason in rest.get("/api/v1/why").text)
+    [why] = rest.get("/api/v1/why").json["causes"]
+    assert why["cause"] == "standby_lag" and "wait for a standby" in str(why) and "pool" not in why["advice"]
+    await_condition(lambda: "clients wait for a standby" in balancer.command("ctl", "health").stdout)
+    assert "degraded" in balancer.command("ctl", "health").stdout
+    assert any("waiting" in line and "standby" in line for line in balancer.command("ctl", "sessions").stdout.splitlines())
+    assert rest.get("/api/v1/pool/stats").json["waiting_clients"] == 1
+    report.close()
+    cancel(balancer, session.key)
+    await_condition(lambda: not rest.get("/api/v1/why").json["causes"])
 
 
 def test_without_a_standby_statements_and_logins_fail_after_the_wait(start, trio, log_in):
