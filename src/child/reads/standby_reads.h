@@ -3,6 +3,7 @@
 // A lease on a standby covers one Query, or one batch up to Sync, that only reads (NodeChoice::is_read()). The lease
 // ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
 // standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
+// The primary runs a read of a busy table in the same way, so that the transaction stays deferred.
 #pragma once
 
 #include "child/server/read_guard.h"

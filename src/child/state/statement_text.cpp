@@ -51,7 +51,7 @@ void add_json_calls(std::string_view text, std::vector<SetConfigCall> &calls) {
         return;
     }
     const auto add = [&calls](std::string_view name) {
-        calls.push_back({.name = lower_case(is_setting_name(name) ? name : "")});
+        calls.push_back({.name = lower_case(is_setting_name(name) ? name : ""), .has_value = false});
     };
     for (const Json &pair : pairs->elements()) {
         add(pair.element(0).string().value_or(""));
