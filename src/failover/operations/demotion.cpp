@@ -321,7 +321,7 @@ Result<std::string> Demotion::restart_as_standby() {
         }
         return received || role != Role::unknown;
     };
-    if (!await(over, op_.config.failover_command_timeout, kQuickPoll) || role == Role::primary) {
+    if (!op_.await(over, op_.config.failover_command_timeout, kQuickPoll) || role == Role::primary) {
         return make_error("{} did not restart as a standby", op_.name(primary_));
     }
     return received ? std::string() : last_byte_;
@@ -374,7 +374,7 @@ Status Demotion::start() {
         receives = role == Role::standby && receives_from(op_, primary_, successor_);
         return receives || came_back_as_primary_ || op_.is_lost(successor_);
     };
-    (void)await(over, kStreamTime, kDemotionPoll);
+    (void)op_.await(over, kStreamTime, kDemotionPoll);
     if (came_back_as_primary_) {
         return stop_second_primary();
     }
@@ -406,14 +406,14 @@ Status Demotion::resume() {
         role = query_role();
         return role != Role::unknown;
     };
-    if (method_ == StopMethod::sql && await(answers, timeout, kDemotionPoll) && role == Role::standby) {
+    if (method_ == StopMethod::sql && op_.await(answers, timeout, kDemotionPoll) && role == Role::standby) {
         return promote_over_sql(op_, primary_, timeout);
     }
     if (method_ == StopMethod::sql &&
         role == Role::primary) { // not stopped, but would be a standby after its next restart
         return op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
-    if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionPoll)) {
+    if (!op_.await([&] { return answers() && role == Role::primary; }, timeout, kDemotionPoll)) {
         return make_error("{} did not return as the primary", op_.name(primary_));
     }
     return Ok{};

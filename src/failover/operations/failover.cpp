@@ -8,7 +8,6 @@
 #include <atomic>
 #include <list>
 #include <optional>
-#include <thread>
 
 namespace pgbalancer {
 
@@ -172,7 +171,7 @@ std::optional<Receiver> find_receiving_standby(RunningOperation &op, const Succe
         return receiving;
     }
     if (!connected.front().stranger.empty()) { // right after a start, the answer would count as a last message
-        std::this_thread::sleep_for(std::chrono::microseconds(kLastMessageUs));
+        op.pause(std::chrono::microseconds(kLastMessageUs));
     }
     std::list<KeepaliveRequest> requests;
     for (const Receiver &receiver : connected) {
@@ -184,7 +183,7 @@ std::optional<Receiver> find_receiving_standby(RunningOperation &op, const Succe
             return receiver;
         }
     }
-    (void)await([&] { return any_has_heard(find_receivers(op, succession)); }, kKeepaliveTime, kKeepalivePoll);
+    (void)op.await([&] { return any_has_heard(find_receivers(op, succession)); }, kKeepaliveTime, kKeepalivePoll);
     return receiving;
 }
 
@@ -266,14 +265,14 @@ class Disconnection {
         const auto receives = [this](const Standby &standby) { return still_receives(standby); };
         const auto none_receives = [&] { return std::ranges::none_of(standbys, receives); };
         // A standby applies the setting only when its replay has caught up. It keeps receiving until then.
-        if (!await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
+        if (!op_.await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
             for (const Standby &standby : standbys) {
                 if (receives(standby)) {
                     (void)op_.execute(standby.node, fmt::format("COPY (SELECT WHERE false) TO PROGRAM 'kill {}'",
                                                                 standby.receiver_pid));
                 }
             }
-            (void)await(none_receives, kReceiverExitTime, kReceiverExitPoll);
+            (void)op_.await(none_receives, kReceiverExitTime, kReceiverExitPoll);
         }
         for (const Standby &standby : standbys) {
             if (receives(standby)) {
@@ -350,21 +349,24 @@ class PrimaryRecheck {
     explicit PrimaryRecheck(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
         if (primary_ >= 0 && op.snapshot(primary_).status == NodeStatus::down) {
             ended_ = false;
-            asking_ = std::jthread([this](const std::stop_token &stop) { run_queries(stop); });
+            asking_ = op.surroundings.start_thread([this] { run_queries(); });
         }
     }
+    ~PrimaryRecheck() { is_needed_ = false; }
 
     bool may_be_running() const { return !ended_ || answers_; } // the primary has not refused the connection
 
     bool primary_is_back() {
         const auto in_use = [this] { return op_.shared.primary_node() >= 0; };
-        (void)await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime, 1ms);
-        return in_use() || (answers_ && await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
+        (void)op_.await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime,
+                        1ms);
+        return in_use() ||
+               (answers_ && op_.await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
     }
 
   private:
-    void run_queries(const std::stop_token &stop) {
-        for (bool silent = true; silent && !stop.stop_requested();) {
+    void run_queries() {
+        for (bool silent = true; silent && is_needed_;) {
             const auto asked_at = monotonic_now();
             const auto recovers = op_.query_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kRecheckTime);
             answers_ = recovers && recovers->front() == "f";
@@ -378,7 +380,8 @@ class PrimaryRecheck {
     const std::chrono::nanoseconds began_ = monotonic_now();
     std::atomic<bool> answers_ = false;
     std::atomic<bool> ended_ = true;
-    std::jthread asking_; // declared last, because the thread uses the other members
+    std::atomic<bool> is_needed_ = true;
+    std::unique_ptr<Surroundings::Thread> asking_; // declared last, because the thread uses the other members
 };
 
 // Returns the standbys that must follow the successor. This includes a standby that was considered down but answered
@@ -447,7 +450,7 @@ Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
     };
     log_at(LogLevel::warning, "some workers did not stop using the lost primary in time");
     op.reporter.progress(5, "waiting until no worker can use the lost primary");
-    while (!await(is_safe, 10ms, 1ms)) {
+    while (!op.await(is_safe, 10ms, 1ms)) {
         if (op.reporter.must_stop()) {
             return Error{kStoppedEarly};
         }
@@ -492,7 +495,7 @@ int run_failover(RunningOperation &op) {
     // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
     // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
     const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
-    const bool is_held = await(workers_held, kWorkersHeldTime, 1ms);
+    const bool is_held = op.await(workers_held, kWorkersHeldTime, 1ms);
     PrimaryRecheck recheck(op);
     if (const Status safe = is_held ? Ok{} : await_late_writers(op, recheck); !safe) {
         return op.reporter.fail(safe.error().message);

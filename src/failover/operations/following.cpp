@@ -126,7 +126,7 @@ void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int n
         on_poll();
         return waiting.empty() || std::ranges::any_of(waiting, newly_hangs) || op.is_lost(new_primary);
     };
-    (void)await(all_receive, kFollowTime, kFollowPoll);
+    (void)op.await(all_receive, kFollowTime, kFollowPoll);
 }
 
 // Restarts the standby without its hanging restore_command. A recovery does not, as it may be automatic and repeated.

@@ -140,7 +140,7 @@ Status TransactionDrain::await_old() {
         old_ = std::move(open);
         return old_.empty() || op_.reporter.must_stop();
     };
-    (void)await(have_ended, op_.config.switchover_drain_timeout, kTransactionPoll);
+    (void)op_.await(have_ended, op_.config.switchover_drain_timeout, kTransactionPoll);
     if (op_.reporter.must_stop()) {
         return Error{kStoppedEarly};
     }
@@ -180,7 +180,7 @@ Status TransactionDrain::await_hold(HoldReason reason) {
     const auto is_over = [&] {
         return ((op_.shared.hold() & reason) != 0 && op_.shared.all_held()) || op_.reporter.must_stop();
     };
-    return await_rest([&](std::chrono::milliseconds time) { return await(is_over, time, kHoldPoll); });
+    return await_rest([&](std::chrono::milliseconds time) { return op_.await(is_over, time, kHoldPoll); });
 }
 
 } // namespace pgbalancer

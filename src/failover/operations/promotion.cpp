@@ -27,7 +27,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
     for (size_t i = 0; i < nodes.size(); i++) {
         Result<Rows> &rows = queries[i].answer;
         if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = op.server(nodes[i]).query(statement(nodes[i], false), timeout);
+            rows = op.query(nodes[i], statement(nodes[i], false), timeout);
         }
         if (rows) {
             ServerAnswers &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
@@ -75,7 +75,7 @@ void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::ve
         }
         std::erase_if(asked, [&](int node) { return !nodes[static_cast<size_t>(node)].answered; });
         if (!settled) {
-            std::this_thread::sleep_for(pause);
+            op.pause(pause);
         }
     }
 }
@@ -306,7 +306,7 @@ class PromotionWait {
                                                                : Event::timeout;
             return event != Event::timeout;
         };
-        (void)await(happened, timeout_, kPromotionPoll);
+        (void)op_.await(happened, timeout_, kPromotionPoll);
         return event;
     }
 
@@ -383,7 +383,7 @@ class PromotionWait {
     Error withdrawn(bool primary_is_back) {
         if (primary_is_back) {
             const auto receives = [this] { return receives_from(op_, node_, old_primary()); };
-            (void)await(receives, kRejoinTime, kPromotionPoll);
+            (void)op_.await(receives, kRejoinTime, kPromotionPoll);
         }
         return {.message =
                     fmt::format("{}, and was not promoted{}", cause(), primary_is_back ? "; the primary is back" : ""),
@@ -456,7 +456,7 @@ Status settle_promotion(RunningOperation &op, int node) {
     op.reporter.progress(30, fmt::format("the primary is back, but {} may still be promoting", op.name(node)));
     bool was_idle = false;
     bool has_tried = false;
-    for (; !op.reporter.is_abandoned() && op.shared.primary_node() >= 0; std::this_thread::sleep_for(kSettlePoll)) {
+    for (; !op.reporter.is_abandoned() && op.shared.primary_node() >= 0; op.pause(kSettlePoll)) {
         const auto state = op.query_row(node, kStateQuery, 2);
         if (state && state->front() == "f") {
             return Ok{};

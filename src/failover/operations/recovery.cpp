@@ -167,7 +167,7 @@ class Recovery {
             settled = settled || settle_slot();
             return (settled && receives_from(op_, node_, primary_)) || op_.reporter.must_stop();
         };
-        if (!await(receives, kRecoveredStreamTime, kRecoveryPoll)) {
+        if (!op_.await(receives, kRecoveredStreamTime, kRecoveryPoll)) {
             return make_error("{} is not streaming from the primary; see that node's log", op_.name(node_));
         }
         return op_.reporter.must_stop() ? Status(Error{kStoppedEarly}) : Ok{};
@@ -182,8 +182,8 @@ class Recovery {
     bool receives_new_wal() {
         const uint64_t before = receiver_state(op_, node_, primary_).received_lsn;
         generate_wal();
-        return await([&] { return receiver_state(op_, node_, primary_).received_lsn > before; }, kNewWalTime,
-                     kRecoveryPoll);
+        return op_.await([&] { return receiver_state(op_, node_, primary_).received_lsn > before; }, kNewWalTime,
+                         kRecoveryPoll);
     }
 
     int finish() {

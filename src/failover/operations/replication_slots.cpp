@@ -41,7 +41,7 @@ Status await_copy(RunningOperation &op, int successor, const std::string &name, 
         (void)(has_worker ? reload_server(op, successor) : op.execute(successor, "SELECT pg_sync_replication_slots()"));
         return false;
     };
-    if (!await(settled, timeout, kCopyPoll)) {
+    if (!op.await(settled, timeout, kCopyPoll)) {
         return make_error("{} has no up-to-date copy of the failover slot \"{}\"", op.name(successor), name);
     }
     return answered;
@@ -56,7 +56,7 @@ Status drop_even_if_active(RunningOperation &op, int standby, const std::string 
         dropped = op.execute(standby, "SELECT pg_drop_replication_slot(slot_name)" + slot);
         return dropped || dropped.error().sqlstate != "55006"; // object_in_use
     };
-    (void)await(over, kDropTime, kDropPoll);
+    (void)op.await(over, kDropTime, kDropPoll);
     return dropped;
 }
 

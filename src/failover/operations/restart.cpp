@@ -8,7 +8,6 @@
 
 #include <algorithm>
 #include <optional>
-#include <thread>
 
 namespace pgbalancer {
 
@@ -185,14 +184,15 @@ class Restart {
 
     bool await_idle_standby(std::chrono::milliseconds timeout) {
         const auto deadline = monotonic_now() + timeout;
-        if (!await([&] { return is_taken_out_everywhere() || op_.reporter.must_stop(); },
-                   std::max(timeout, kTakeOutTime), kRestartPoll)) {
+        if (!op_.await([&] { return is_taken_out_everywhere() || op_.reporter.must_stop(); },
+                       std::max(timeout, kTakeOutTime), kRestartPoll)) {
             return false;
         }
-        std::this_thread::sleep_for(kTurnTime);
+        op_.pause(kTurnTime);
         const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(deadline - monotonic_now());
         // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
-        return await([&] { return op_.shared.leases(node_).none() || op_.reporter.must_stop(); }, left, kRestartPoll) ||
+        return op_.await([&] { return op_.shared.leases(node_).none() || op_.reporter.must_stop(); }, left,
+                         kRestartPoll) ||
                op_.shared.leases(node_).active == 0;
     }
 
@@ -222,7 +222,7 @@ class Restart {
             now = query_state(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
             return (now && (now->start_time != start_time_ || waited >= kBeginTime)) || op_.reporter.must_stop();
         };
-        (void)await(is_back, timeout, kRestartPoll);
+        (void)op_.await(is_back, timeout, kRestartPoll);
         return now;
     }
 

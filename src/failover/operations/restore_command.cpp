@@ -86,7 +86,7 @@ Status RestoreWatch::set_aside() {
         return !row || row->front().starts_with(kSetAside);
     };
     if (reload_server(*op_, node_) && server_version_ >= 140000) {
-        (void)await(reloaded, kStatementTime, kRestoreRestartPoll);
+        (void)op_->await(reloaded, kStatementTime, kRestoreRestartPoll);
     }
     return Ok{};
 }
@@ -129,7 +129,7 @@ Status RestoreWatch::restart(const std::function<void()> &on_stopped) {
                                         1, kRestoreAnswerTime);
         return row && row->front() != startup_pid_;
     };
-    if (!await(is_back, op_->config.failover_command_timeout, kRestoreRestartPoll)) {
+    if (!op_->await(is_back, op_->config.failover_command_timeout, kRestoreRestartPoll)) {
         return Error{"the server does not accept connections after its restart"};
     }
     run_.clear();

@@ -5,198 +5,13 @@
 #include "common/text.h"
 #include "failover/operations/steps.h"
 
+#include <poll.h>
 #include <sys/socket.h>
 #include <utility>
 
 namespace pgbalancer {
 
 using namespace std::chrono_literals;
-
-// ---- ServerSession ----
-
-namespace {
-
-// Returns only the first line of a libpq message. Further lines hold hints and the source location.
-std::string first_line(std::string_view message) { return std::string(message.substr(0, message.find('\n'))); }
-
-} // namespace
-
-ServerSession::ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login,
-                             int server_version)
-    : target_(node_target(server, login)), options_(server_version) {
-    target_.addresses = std::move(address);
-}
-
-Result<Rows> ServerSession::query(const std::string &statement, std::chrono::milliseconds timeout) {
-    Query query{.server = this, .statement = statement};
-    query_in_parallel(std::span(&query, 1), timeout);
-    return std::move(query.answer);
-}
-
-void ServerSession::query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout) {
-    const auto deadline = monotonic_now() + timeout;
-    for (Query &query : queries) {
-        query.server->begin(query);
-    }
-    const auto is_running = [](const Query &query) { return query.server->query_ != nullptr; };
-    for (;;) {
-        auto wait =
-            std::min(std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now()), kHeartbeatPeriod);
-        if (std::ranges::none_of(queries, is_running) || wait <= 0ms) {
-            break;
-        }
-        std::vector<pollfd> watched;
-        for (const Query &query : queries) {
-            wait = is_running(query) ? std::min(wait, query.server->add_awaited(watched)) : wait;
-        }
-        heartbeat();
-        poll(watched.data(), watched.size(), static_cast<int>(wait.count()));
-        for (Query &query : queries) {
-            if (is_running(query)) {
-                query.server->advance(); // harmless if nothing has arrived
-            }
-        }
-    }
-    for (Query &query : queries) {
-        if (is_running(query)) {
-            query.server->close();
-            query.answer = Error{"the server did not answer in time"};
-            query.server->finish();
-        }
-    }
-}
-
-std::chrono::milliseconds ServerSession::add_awaited(std::vector<pollfd> &watched) const {
-    if (stage_ == Stage::connecting) {
-        login_.add_sockets(watched);
-        return LoginRace::kPeriod;
-    }
-    const int fd = stage_ == Stage::awaiting_password ? password_.fd() : connection_.socket();
-    watched.push_back({.fd = fd, .events = POLLIN, .revents = 0});
-    // Without a descriptor, libpq has closed its socket without reporting it yet, or the password request has failed.
-    return fd < 0 ? 0ms : kHeartbeatPeriod;
-}
-
-void ServerSession::begin(Query &query) {
-    query.answer = Error{"no answer"};
-    query_ = &query;
-    if (connection_.state() == PgConnection::State::open) {
-        send();
-        return;
-    }
-    if (target_.password_socket.empty()) {
-        log_in(target_.password);
-        return;
-    }
-    // PasswordRequest::refused stays 0. If the server refused the cached password, LoginChecker has already had
-    // password_command run again.
-    password_.ask(target_.password_socket, target_.password_request());
-    stage_ = Stage::awaiting_password;
-}
-
-void ServerSession::read_password() {
-    const auto answer = password_.read();
-    if (!answer) {
-        return;
-    }
-    if (!*answer) {
-        query_->answer = answer->error();
-        finish();
-        return;
-    }
-    log_in((*answer)->password.view());
-}
-
-void ServerSession::log_in(std::string_view password) {
-    const BlockingCall lookup; // without an address, libpq looks the name up
-    login_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {}, PQERRORS_DEFAULT);
-    stage_ = Stage::connecting;
-}
-
-void ServerSession::advance() {
-    if (stage_ == Stage::awaiting_password) {
-        read_password();
-    } else if (stage_ == Stage::connecting) {
-        continue_login();
-    } else {
-        read_answer();
-    }
-}
-
-void ServerSession::continue_login() {
-    std::optional<PgConnection> ended = login_.advance();
-    if (!ended) {
-        return;
-    }
-    connection_ = std::move(*ended);
-    const bool is_open = connection_.state() == PgConnection::State::open;
-    if (is_open && !target_.addresses.empty()) {
-        target_.addresses = PQhostaddr(connection_.get()); // the next login begins there
-    }
-    if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
-                : options_.note_refusal(connection_.error())) {
-        close(); // reconnect with the session options that suit this server
-        begin(*query_);
-    } else if (is_open) {
-        send();
-    } else {
-        fail();
-    }
-}
-
-// Sending does not block, because the statements are short enough for the socket's buffer.
-void ServerSession::send() {
-    stage_ = Stage::asking;
-    if (PQsendQuery(connection_.get(), query_->statement.c_str()) == 0) {
-        fail();
-    }
-}
-
-void ServerSession::read_answer() {
-    PGconn *connection = connection_.get();
-    if (PQconsumeInput(connection) == 0) {
-        fail();
-        return;
-    }
-    // The end of the response may arrive later than its result, so the result is stored until then.
-    Result<Rows> &result = query_->answer;
-    while (PQisBusy(connection) == 0) {
-        const LibpqResult answer(PQgetResult(connection));
-        if (!answer) {
-            finish();
-            return;
-        }
-        switch (PQresultStatus(answer.get())) {
-        case PGRES_TUPLES_OK: result = result_rows(*answer); break;
-        case PGRES_COMMAND_OK: result = Rows{}; break;
-        default:
-            result = Error{.message = first_line(PQresultErrorMessage(answer.get())),
-                           .sqlstate = std::string(result_sqlstate(*answer))};
-            break;
-        }
-        // Finish now after a FATAL: no more data follows, and libpq may already have closed the socket that is polled.
-        const char *severity = PQresultErrorField(answer.get(), PG_DIAG_SEVERITY_NONLOCALIZED);
-        if (PQstatus(connection) == CONNECTION_BAD || (severity != nullptr && std::string_view(severity) == "FATAL")) {
-            close();
-            finish();
-            return;
-        }
-    }
-    if (PQstatus(connection) == CONNECTION_BAD) {
-        fail();
-    }
-}
-
-void ServerSession::finish() {
-    stage_ = Stage::idle;
-    query_ = nullptr;
-}
-
-void ServerSession::fail() {
-    query_->answer = Error{first_line(connection_.error())};
-    close();
-    finish();
-}
 
 // ---- Reporter ----
 
@@ -231,9 +46,7 @@ bool Reporter::await_permission(int node) {
     report(OperationStep::promoting, percent_, node, {});
     // A canceled switchover needs permission too, to promote the old primary again.
     while (!permitted_ && !supervisor_gone_) {
-        pollfd readable{.fd = control_.fd(), .events = POLLIN, .revents = 0};
-        heartbeat();
-        poll(&readable, 1, static_cast<int>(kHeartbeatPeriod.count()));
+        surroundings_.await_input(control_.fd());
         read_messages();
     }
     return std::exchange(permitted_, false) && !supervisor_gone_;
@@ -324,18 +137,25 @@ int find_lost_primary(const OperationContext &context) {
 
 } // namespace
 
-RunningOperation::RunningOperation(OperationContext &context)
-    : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
-      operation(context.operation), force(context.force), terminate(context.terminate),
-      system_identifier(context.system_identifier), restart(context.restart),
-      needs_permission(context.needs_permission), resumes(context.resumes), given_up_us(context.given_up_us),
-      cascading(context.cascading), lost_primary(find_lost_primary(context)), environment_(clear_libpq_environment()),
-      commands_(context.commands) {
-    for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
-        NodeObservation seen;
-        const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
-        servers_.emplace_back(backend(node), std::string(snapshot(node).address.view()), admin_login(config), version);
+RunningOperation::RunningOperation(OperationContext &context, Surroundings &surroundings)
+    : surroundings(surroundings), config(context.config), shared(*context.shared),
+      reporter(surroundings, std::move(context.control), context.operation.id), operation(context.operation),
+      force(context.force), terminate(context.terminate), system_identifier(context.system_identifier),
+      restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
+      given_up_us(context.given_up_us), cascading(context.cascading), lost_primary(find_lost_primary(context)) {}
+
+bool RunningOperation::await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
+                             std::chrono::milliseconds interval) {
+    constexpr std::chrono::nanoseconds kLongestPause = 100ms;
+    const auto began = monotonic_now();
+    while (!done()) {
+        const auto waited = monotonic_now() - began;
+        if (waited >= timeout) {
+            return false;
+        }
+        pause(std::min<std::chrono::nanoseconds>(interval + waited / 64, kLongestPause));
     }
+    return true;
 }
 
 std::chrono::microseconds RunningOperation::mandate_left() const {
@@ -370,7 +190,9 @@ bool RunningOperation::is_lost(int node) {
 }
 
 Result<Rows> RunningOperation::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {
-    auto answer = server(node).query(statement, timeout);
+    ServerQuery asked{.node = node, .statement = statement};
+    surroundings.query(std::span(&asked, 1), timeout);
+    Result<Rows> answer = std::move(asked.answer);
     if (!answer) {
         return Error{fmt::format("{}: {}", name(node), answer.error().message), answer.error().sqlstate};
     }
@@ -394,15 +216,15 @@ Status RunningOperation::execute(int node, const std::string &statement, std::ch
     return answer ? Status(Ok{}) : answer.error();
 }
 
-std::vector<ServerSession::Query> RunningOperation::query_nodes(std::span<const int> nodes,
-                                                                const std::function<std::string(int)> &statement,
-                                                                std::chrono::milliseconds timeout) {
-    std::vector<ServerSession::Query> queries;
+std::vector<ServerQuery> RunningOperation::query_nodes(std::span<const int> nodes,
+                                                       const std::function<std::string(int)> &statement,
+                                                       std::chrono::milliseconds timeout) {
+    std::vector<ServerQuery> queries;
     queries.reserve(nodes.size());
     for (const int node : nodes) {
-        queries.push_back({.server = &server(node), .statement = statement(node)});
+        queries.push_back({.node = node, .statement = statement(node)});
     }
-    ServerSession::query_in_parallel(queries, timeout);
+    surroundings.query(queries, timeout);
     return queries;
 }
 
@@ -421,22 +243,19 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
     }
     // The command's text is not logged, because it may hold a password.
     log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
-    EnvironmentVariables environment = environment_;
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
     const bool stops_anyway =
         operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
     const bool diverged =
         operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
-    const EnvironmentVariables variables =
-        command_environment(config, {.node = command.nodes.node,
-                                     .primary = command.nodes.new_primary,
-                                     .system_identifier = system_identifier,
-                                     .standby_conninfo = command.standby_conninfo,
-                                     .listen_port = number_or_zero<int>(answers["port"]),
-                                     .diverged = diverged,
-                                     .force = stops_anyway,
-                                     .given_up_at = command.given_up_at});
-    environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
+    EnvironmentVariables environment = command_environment(config, {.node = command.nodes.node,
+                                                                    .primary = command.nodes.new_primary,
+                                                                    .system_identifier = system_identifier,
+                                                                    .standby_conninfo = command.standby_conninfo,
+                                                                    .listen_port = number_or_zero<int>(answers["port"]),
+                                                                    .diverged = diverged,
+                                                                    .force = stops_anyway,
+                                                                    .given_up_at = command.given_up_at});
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
     std::vector<std::string> lines;
     const auto on_line = [&](std::string_view line) {
@@ -455,11 +274,11 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
         }
         return command.outlives_supervisor || !reporter.must_stop();
     };
-    const Status ended = commands_({.text = filled.text,
-                                    .environment = std::move(environment),
-                                    .timeout = command.timeout,
-                                    .on_line = on_line,
-                                    .keep_running = keep_running});
+    const Status ended = surroundings.run({.text = filled.text,
+                                           .environment = std::move(environment),
+                                           .timeout = command.timeout,
+                                           .on_line = on_line,
+                                           .keep_running = keep_running});
     if (!ended) {
         if (!lines.empty() && lines.back().size() > kShortLine) {
             log_at(LogLevel::warning, "{}: {}", name, lines.back());
@@ -499,8 +318,10 @@ Status alter_setting(RunningOperation &op, int node, const std::string &name, co
 
 Status reload_server(RunningOperation &op, int node) { return op.execute(node, "SELECT pg_reload_conf()"); }
 
-int run_operation(OperationContext context) {
-    RunningOperation op(context);
+int run_operation(OperationContext context) { return run_operation(context, *real_surroundings(context)); }
+
+int run_operation(OperationContext &context, Surroundings &surroundings) {
+    RunningOperation op(context, surroundings);
     if (!context.obstacle.empty()) {
         return op.reporter.fail(context.obstacle);
     }

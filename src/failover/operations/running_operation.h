@@ -9,6 +9,7 @@
 #include "config/config.h"
 #include "failover/commands.h"
 #include "failover/operation.h"
+#include "failover/operations/surroundings.h"
 #include "failover/successor.h"
 #include "ipc/control_channel.h"
 #include "pgclient/connection.h"
@@ -20,71 +21,18 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
-#include <poll.h>
 #include <span>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <vector>
 
 namespace pgbalancer {
 
-// A blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a deadline.
-class ServerSession {
-  public:
-    // `address` is the resolved address of the server's host name, which is tried first; empty if unknown.
-    // `server_version` is the version seen last, which saves a second login; 0 if unknown.
-    ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login, int server_version = 0);
-
-    // Runs the statement, and connects first if necessary. A timeout or a connection failure closes the connection.
-    Result<Rows> query(const std::string &statement, std::chrono::milliseconds timeout);
-
-    struct Query {
-        ServerSession *server;
-        std::string statement;
-        Result<Rows> answer = Error{};
-
-        // Returns the only row of the answer, or null unless there is exactly one with this many columns.
-        const std::vector<std::string> *row(size_t columns) const {
-            return answer && answer->size() == 1 && answer->front().size() == columns ? &answer->front() : nullptr;
-        }
-    };
-    // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
-    static void query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout);
-
-    void close() {
-        login_.close();
-        connection_.close();
-    }
-
-  private:
-    enum class Stage { idle, awaiting_password, connecting, asking };
-
-    void begin(Query &query);
-    void read_password();
-    void log_in(std::string_view password);
-    void advance();
-    // Appends the descriptors to wait for. Returns the longest time to wait before advance() is called.
-    std::chrono::milliseconds add_awaited(std::vector<pollfd> &watched) const;
-    void continue_login();
-    void send();
-    void read_answer();
-    void finish();
-    void fail();
-
-    NodeTarget target_;
-    PendingPassword password_;
-    SessionOptions options_;
-    LoginRace login_;
-    PgConnection connection_;
-    Stage stage_ = Stage::idle;
-    Query *query_ = nullptr;
-};
-
 // Reports an operation's progress and outcome to the supervisor, and detects when the operation must stop.
 class Reporter {
   public:
-    Reporter(UniqueFd control, uint64_t operation) : control_(std::move(control)), operation_(operation) {}
+    Reporter(Surroundings &surroundings, UniqueFd control, uint64_t operation)
+        : surroundings_(surroundings), control_(std::move(control)), operation_(operation) {}
     ~Reporter();
 
     void progress(int percent, std::string_view phase);
@@ -110,6 +58,7 @@ class Reporter {
     void read_messages();
     void report(OperationStep step, int percent, int node, std::string_view text);
 
+    Surroundings &surroundings_;
     ControlChannel control_;
     uint64_t operation_;
     int percent_ = 0;
@@ -126,8 +75,9 @@ inline constexpr std::chrono::milliseconds kStatementTime{5000};
 
 class RunningOperation {
   public:
-    explicit RunningOperation(OperationContext &context);
+    RunningOperation(OperationContext &context, Surroundings &surroundings);
 
+    Surroundings &surroundings;
     const Config &config;
     const SharedState &shared;
     Reporter reporter;
@@ -151,7 +101,6 @@ class RunningOperation {
 
     int node_count() const { return static_cast<int>(config.backends.size()); } // a reload may add nodes meanwhile
     const BackendConfig &backend(int node) const { return config.backends[static_cast<size_t>(node)]; }
-    ServerSession &server(int node) { return servers_[static_cast<size_t>(node)]; }
     // Returns the address at which the other servers reach the node.
     ServerAddress address(int node) const { return replication_address(backend(node)); }
     // Returns the address at which `node` reaches `source`. Fails if that is a local address and `node` is remote.
@@ -172,9 +121,9 @@ class RunningOperation {
                                                std::chrono::milliseconds timeout = kStatementTime);
     Status execute(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
     // Runs a statement on all `nodes` in parallel. Returns the results in the same order; errors do not name the node.
-    std::vector<ServerSession::Query> query_nodes(std::span<const int> nodes,
-                                                  const std::function<std::string(int node)> &statement,
-                                                  std::chrono::milliseconds timeout);
+    std::vector<ServerQuery> query_nodes(std::span<const int> nodes,
+                                         const std::function<std::string(int node)> &statement,
+                                         std::chrono::milliseconds timeout);
 
     struct Command {
         std::string_view parameter; // name of the configuration parameter that holds the command
@@ -194,28 +143,12 @@ class RunningOperation {
     Result<std::vector<std::string>> run_demote_command(int successor, std::string_view action,
                                                         std::function<void()> on_tick = {});
 
-  private:
-    const EnvironmentVariables environment_; // libpq's PG… variables, removed from this process but passed to commands
-    CommandRunner &commands_;
-    std::vector<ServerSession> servers_;
+    void pause(std::chrono::nanoseconds time) { surroundings.pause(time); }
+    // Polls `done` until it returns true. Returns false after `timeout`. The interval starts at `interval` and grows by
+    // 1/64 of the time already waited, up to 100 ms.
+    bool await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
+               std::chrono::milliseconds interval);
 };
-
-// Polls `done` until it returns true. Returns false after `timeout`. The interval starts at `pause` and grows by 1/64
-// of the time already waited, up to 100 ms.
-template <class Condition>
-bool await(Condition done, std::chrono::milliseconds timeout, std::chrono::milliseconds pause) {
-    constexpr std::chrono::nanoseconds kLongestPause = std::chrono::milliseconds(100);
-    const auto began = monotonic_now();
-    while (!done()) {
-        heartbeat();
-        const auto waited = monotonic_now() - began;
-        if (waited >= timeout) {
-            return false;
-        }
-        std::this_thread::sleep_for(std::min<std::chrono::nanoseconds>(pause + waited / 64, kLongestPause));
-    }
-    return true;
-}
 
 // ---- A server's entry for one setting in postgresql.auto.conf, which ALTER SYSTEM writes ----
 

@@ -86,7 +86,7 @@ Status await_backlog(RunningOperation &op, int primary, const Archiving &archivi
             return !now || now->waiting < before.waiting || fails() || op.reporter.must_stop();
         };
         // If some attempts had failed before the wait, the archiver pauses before kArchiverAttempts more have failed.
-        if (!await(changed, op.config.failover_command_timeout, kArchiverPoll) && now->failed == before.failed) {
+        if (!op.await(changed, op.config.failover_command_timeout, kArchiverPoll) && now->failed == before.failed) {
             return archiver_error(op, primary, "did not archive a segment within failover_command_timeout");
         }
         if (op.reporter.must_stop()) {
@@ -110,10 +110,10 @@ Status await_running_command(RunningOperation &op, int primary, const Archiving 
         return !now || now->idle || now->waiting == 0 || now->archived != before->archived ||
                now->failed != before->failed || op.reporter.must_stop();
     };
-    if (!await(ended, op.config.failover_command_timeout, kArchiverPoll)) {
+    if (!op.await(ended, op.config.failover_command_timeout, kArchiverPoll)) {
         return archiver_error(op, primary, "hangs in archive_command, and the shutdown would wait for it");
     }
-    std::this_thread::sleep_for(kArchiverReloadTime);
+    op.pause(kArchiverReloadTime);
     return Ok{};
 }
 
@@ -132,7 +132,7 @@ Status pause_slow_archiver(RunningOperation &op, int primary) {
         const Result<ArchiverState> now = query_archiver(op, primary, *archiving);
         return !now || now->waiting == 0;
     };
-    if (!archiving || await(through, kQuickArchiver, kArchiverPoll)) {
+    if (!archiving || op.await(through, kQuickArchiver, kArchiverPoll)) {
         return Ok{};
     }
     const std::string name = "archive_command";
@@ -197,7 +197,7 @@ std::string await_senders(RunningOperation &op, int primary, const std::string &
         names = row ? row->front() : "";
         return names.empty();
     };
-    (void)await(none, time, kSenderPoll);
+    (void)op.await(none, time, kSenderPoll);
     return names;
 }
 

@@ -175,7 +175,7 @@ class Switchover {
             answered = row.operator bool();
             return !answered || row->front() == "t" || op_.reporter.must_stop();
         };
-        if (!await(there, kCatchUpTime, kSwitchoverPoll)) {
+        if (!op_.await(there, kCatchUpTime, kSwitchoverPoll)) {
             return make_error("{} lags too far behind: it did not reach WAL position {} in time", op_.name(successor_),
                               lsn);
         }
@@ -221,7 +221,7 @@ class Switchover {
             return op_.shared.primary_node() >= 0 || is_lost || op_.reporter.is_abandoned();
         };
         const BackendConfig &server = op_.backend(primary_);
-        (void)await(is_checked, server.health_check_period + server.health_check_timeout, kSwitchoverPoll);
+        (void)op_.await(is_checked, server.health_check_period + server.health_check_timeout, kSwitchoverPoll);
     }
 
     int finish() {
