@@ -57,6 +57,7 @@ inline constexpr Field kNodeListFields[] = {
     {"BEHIND", "replication_delay", Kind::bytes},
     {"REPLICATION", "replication_state"},
     {"TAKES WRITES", "takes_writes", Kind::yes_no},
+    {"SYNC", "synchronous", Kind::yes_no},
     {"REMARK", "remark"},
 };
 inline constexpr Field kNodeFields[] = {

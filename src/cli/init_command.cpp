@@ -111,6 +111,7 @@ class InitCommand {
     Status read_existing_config();
     Status examine_cluster();
     Status use_named_servers();
+    Status check_replication_options() const;
     Status confirm_failover() const;
     Status create_roles();
     void match_configured_nodes();
@@ -179,6 +180,9 @@ Status InitCommand::run() {
     }
     if (Status examined = options_.print_sql ? use_named_servers() : examine_cluster(); !examined) {
         return examined;
+    }
+    if (Status possible = check_replication_options(); !possible) {
+        return possible;
     }
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
@@ -394,6 +398,14 @@ std::vector<ConfigSection> InitCommand::sections() const {
     if (existing_.config.backends.empty() && manages_servers(existing_, cluster_.manager)) { // a new installation
         std::ranges::move(draft_failover(), std::back_inserter(sections));
     }
+    if (options_.synchronous) {
+        sections.push_back({.comment = "Commits wait for a standby, and only a standby with every commit is promoted.",
+                            .settings = {{"synchronous_mode", "on"}}});
+    }
+    if (options_.use_slots) {
+        sections.push_back({.comment = "Each standby has a replication slot, which keeps its WAL while it is away.",
+                            .settings = {{"use_slots", "on"}}});
+    }
     if (cluster_.manager == kNeonManager) {
         sections.push_back({.comment = "After this many seconds without clients, pgbalancer lets the servers sleep.",
                             .settings = {{"sleep_after_idle", "60"}}});
@@ -440,6 +452,24 @@ Status InitCommand::load_draft() {
     }
     text_ = std::move(*text);
     return Ok{};
+}
+
+Status InitCommand::check_replication_options() const {
+    const auto check = [this](const char *option, const char *parameter, bool is_on) -> Status {
+        if (!wants_failover()) {
+            return make_error("{} cannot be used, because {}", option,
+                              cluster_.manager.empty() ? "pgbalancer's failover is off"
+                                                       : cluster_.manager + " manages the servers");
+        }
+        return existing_.sets(parameter) && !is_on
+                   ? make_error("{} is off in {}; change it there", parameter, config_file_)
+                   : Status(Ok{});
+    };
+    const Config &before = existing_.config;
+    const Status mode = options_.synchronous ? check("--synchronous", "synchronous_mode",
+                                                     before.synchronous_mode != SynchronousMode::off)
+                                             : Ok{};
+    return mode && options_.use_slots ? check("--use-slots", "use_slots", before.use_slots) : mode;
 }
 
 // Runs before anything is changed. Fails if the draft would fail over against the user's will.
@@ -611,6 +641,12 @@ void InitCommand::report_failover() {
         add_done("Failover", "on. To turn it off, run this command again with --no-failover.");
         for (const std::string &sentence : automatic_actions(config_)) {
             add_done("", sentence);
+        }
+        if (config_.synchronous_mode == SynchronousMode::off) {
+            add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
+        }
+        if (!config_.use_slots) {
+            add_done("", "To keep WAL for a standby that is away, run it again with --use-slots.");
         }
     } else if (cluster_.manager.empty()) {
         add_done("Failover", wants_failover() ? "off, because there is no standby to promote"

@@ -203,6 +203,23 @@ void check_discovery(const ConfigCheck &check) {
     }
 }
 
+void check_synchronous_mode(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.synchronous_mode == SynchronousMode::off) {
+        return;
+    }
+    if (uses_discovery(check)) {
+        check.error("synchronous_mode", "synchronous_mode cannot be used: {}", managed_elsewhere(config));
+    } else if (check.complete && (std::ranges::none_of(config.backends, may_become_primary) ||
+                                  std::ranges::any_of(config.backends, &BackendConfig::always_primary))) {
+        check.error("synchronous_mode",
+                    "synchronous_mode cannot be used where another tool manages failover: it needs a "
+                    "node with the flag ALLOW_TO_FAILOVER, and none with ALWAYS_PRIMARY");
+    } else if (config.work_dir.empty()) {
+        check.error("synchronous_mode", "synchronous_mode needs work_dir, where it records the synchronous standbys");
+    }
+}
+
 void check_redirects(const ConfigCheck &check, std::string_view name, const std::vector<RedirectEntry> &entries) {
     for (const RedirectEntry &entry : entries) {
         const bool exists = std::ranges::any_of(check.config.backends, [&](const BackendConfig &backend) {
@@ -681,6 +698,7 @@ void check_consistency(const ConfigCheck &check) {
     check_backends(check);
     check_entries(check);
     check_discovery(check);
+    check_synchronous_mode(check);
     check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);
     check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);
     check_redirects(check, "app_name_redirect_preference_list", config.app_name_redirect_preference_list);

@@ -100,6 +100,12 @@ constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::s
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
 
+constexpr EnumWord kSynchronousModes[] = {{"off", SynchronousMode::off},
+                                          {"on", SynchronousMode::on},
+                                          {"strict", SynchronousMode::strict},
+                                          {"false", SynchronousMode::off},
+                                          {"true", SynchronousMode::on}};
+
 constexpr EnumWord kIoUringModes[] = {{"auto", IoUringMode::automatic}, {"off", IoUringMode::off}};
 
 constexpr EnumWord kDisableOnWrite[] = {{"off", DisableOnWrite::off},
@@ -835,6 +841,13 @@ constexpr Parameter kTable[] = {
     {"failover_require_lag_below", failover, BytesType{&Config::failover_require_lag_below}, kReload,
      "Refuses a failover that would lose more than this amount of WAL.",
      "0 means no limit. A forced promotion ignores the limit."},
+    {"synchronous_mode", failover, choice<&Config::synchronous_mode>(kSynchronousModes), kReload,
+     "Lets pgbalancer manage synchronous_standby_names, so that no automatic failover loses an acknowledged commit.",
+     "With on, the primary commits alone while it has no standby, and no automatic failover is possible then. With strict, "
+     "commits wait for a standby. See DATA_LOSS.md."},
+    {"synchronous_node_count", failover, IntType{&Config::synchronous_node_count, 1, 15}, kReload,
+     "Number of standbys that confirm each commit with synchronous_mode.",
+     "If fewer standbys are available, commits wait only for those."},
     {"failover_require_stop", failover, BoolType{&Config::failover_require_stop}, kReload,
      "Makes a failover wait until demote_command has stopped an old primary that is still running.",
      "The old primary is considered running if a standby still replicates from it. When off, a standby is promoted even if "

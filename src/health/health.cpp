@@ -14,6 +14,7 @@
 #include "health/replication/fork_reader.h"
 #include "health/replication/history_checker.h"
 #include "health/replication/position_sampler.h"
+#include "health/replication/synchronous_session.h"
 #include "ipc/control_loop.h"
 #include "pgclient/connection.h"
 #include "pgclient/optional_functions.h"
@@ -83,6 +84,9 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     void start_monitors() {
         check_nodes();
         sample_positions();
+        // If the send fails, the supervisor finds the proposal at its next check of the nodes.
+        synchronous_.emplace(loop_, shared_, addresses_, config_,
+                             [this] { (void)control_.send(ControlType::sync_report); });
         defaults_.emplace(loop_, shared_, addresses_, config_);
         configure_peers();
         if ((shared_.hold() & kHoldSleep) != 0) {
@@ -97,6 +101,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         nodes_.clear();
         positions_.reset();
         defaults_.reset();
+        synchronous_.reset();
         configure_peers();
         shared_.instances().publish({});
         shared_.role_members().forget();
@@ -256,6 +261,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         for (const auto &[index, monitors] : nodes_) {
             monitors->checker.try_new_settings();
         }
+        synchronous_->poll();
         if (has_same_nodes) {
             positions_->retry_refused_functions();
             positions_->configure(config_);
@@ -307,6 +313,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     std::map<int, std::unique_ptr<NodeMonitors>> nodes_; // by index in config_.backends; lacks removed nodes
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
+    std::optional<SynchronousSession> synchronous_;
     std::optional<PeerChannel> peers_;
     Discovery discovery_{loop_, shared_, [this](const MembersBody &members) {
                              return control_.send_body(ControlType::members, members);

@@ -85,7 +85,8 @@ Result<ReloadResult> seal_configuration(const Config &running, ConfigLoad &load)
                         .pending = changes_needing_restart(running, *load.config)};
 }
 
-// Like seal_configuration(), but fails if the new configuration lacks a node that an operation needs.
+// Like seal_configuration(), but fails if the new configuration lacks a node that an operation needs, or turns
+// synchronous_mode on where that cannot work.
 Result<ReloadResult> seal_unless_needed(const Config &running, ConfigLoad &load, const ClusterOperations &operations) {
     auto sealed = seal_configuration(running, load);
     for (size_t i = 0; sealed && i < running.backends.size(); i++) {
@@ -93,6 +94,9 @@ Result<ReloadResult> seal_unless_needed(const Config &running, ConfigLoad &load,
         if (const std::string why = is_removed ? operations.why_needed(static_cast<int>(i)) : ""; !why.empty()) {
             return make_error("node {} cannot be removed or get another address while {}", running.backends[i].id, why);
         }
+    }
+    if (const std::string why = sealed ? operations.why_mode_is_refused(sealed->config) : ""; !why.empty()) {
+        return make_error("synchronous_mode cannot be turned on: {}", why);
     }
     return sealed;
 }

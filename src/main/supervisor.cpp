@@ -242,7 +242,10 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         check_nodes();
         return true;
     }
-    case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
+    case ControlType::sync_report:
+        new_standbys_ = true;
+        nodes_.update_promise();
+        return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
     case ControlType::request: return take_request(child, message);
     case ControlType::agreed:

@@ -206,9 +206,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     uint64_t saved_operation_ = 0;
     uint64_t saved_event_ = 0;
     uint64_t saved_epoch_ = 0;
-    bool saved_unknown_ = false; // SharedState::synchronous_unknown() at the last save
-    bool new_standbys_ = false;  // the synchronous standbys have changed, and that is not saved yet
-    uint64_t nodes_seen_ = 0;    // SharedState::nodes_generation() and hold() when the workers were last woken
+    bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
+    uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;
     int64_t woken_us_ = 0;          // when the servers' sleep last ended (monotonic)
     uint64_t checks_at_waking_ = 0; // the primary's NodeObservation::checks at that time

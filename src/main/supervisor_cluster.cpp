@@ -35,8 +35,7 @@ void Supervisor::save_soon() {
         save_state();
     }
     const bool changed = urgency == NodeTable::Urgency::soon || shared_.last_event() != saved_event_ ||
-                         nodes_.epoch() != saved_epoch_ || new_standbys_ ||
-                         shared_.synchronous_unknown() != saved_unknown_;
+                         nodes_.epoch() != saved_epoch_ || new_standbys_;
     if (changed && !save_timer_.pending()) {
         save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
     }
@@ -45,14 +44,19 @@ void Supervisor::save_soon() {
 void Supervisor::save_state() {
     saved_event_ = shared_.last_event();
     saved_epoch_ = nodes_.epoch();
-    saved_unknown_ = shared_.synchronous_unknown();
     new_standbys_ = false;
     state_.save(nodes_, shared_);
+    if (nodes_.awaits_saving() && state_.sync(shared_)) {
+        nodes_.note_saved();
+    }
 }
 
 // Retries the writes to work_dir that have failed.
 void Supervisor::check_storage() {
     state_.check(nodes_, shared_);
+    if (nodes_.awaits_saving()) {
+        save_state();
+    }
     if (status_outdated_) {
         update_status();
     }

@@ -8,6 +8,7 @@
 #include "ipc/control_loop.h"
 #include "pgclient/connection.h"
 #include "restapi/core/api_server.h"
+#include "restapi/patroni/dynamic_config.h"
 #include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
@@ -43,6 +44,7 @@ class RestApi final : private ControlLoop {
 
     int run() {
         configure();
+        log_keys_not_in_force(config_);
         upkeep_timer_.arm<&RestApi::on_upkeep>(loop_, kUpkeepPeriod, this, true);
         if (!control_.send(ControlType::ready)) {
             return kExitRestart;

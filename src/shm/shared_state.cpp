@@ -160,7 +160,6 @@ void SharedState::free_node_index(int index) {
     place.details.write({});
     place.answers.write({});
     place.settings_remark.write({});
-    place.synchronous.store(false, std::memory_order_relaxed);
     for (int worker = 0; worker < worker_count(); worker++) {
         static_assert(sizeof(NodeCountersShm) % sizeof(CounterShm) == 0);
         auto *counters = reinterpret_cast<CounterShm *>(&node_counters(worker, index)); // it contains only counters

@@ -626,6 +626,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.witness = peers_.own_config().witness;
     heartbeat.address = shm_.may_have_address();
     heartbeat.unfit = shm_.is_unfit(now_us_);
+    heartbeat.knows_synchronous_mode = true;
     heartbeat.no_disk = save_retry_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
     heartbeat.leaving = leaving_;
     heartbeat.founder = join_.founder();

@@ -67,9 +67,11 @@ std::vector<std::string> automatic_actions(const Config &config) {
     std::vector<std::string> actions{
         fmt::format("If the primary does not answer for {:g} s, pgbalancer promotes a standby by itself.",
                     Seconds(config.failover_confirm_time).count()),
-        limit == 0 ? "The standby may lack any amount of WAL, unless you set failover_require_lag_below."
-                   : fmt::format("The standby may lack up to {:g} MB of WAL (failover_require_lag_below).",
-                                 static_cast<double>(limit) / (1 << 20))};
+        config.synchronous_mode != SynchronousMode::off
+            ? "The standby must have every acknowledged commit (synchronous_mode)."
+        : limit == 0 ? "The standby may lack any amount of WAL, unless you set failover_require_lag_below."
+                     : fmt::format("The standby may lack up to {:g} MB of WAL (failover_require_lag_below).",
+                                   static_cast<double>(limit) / (1 << 20))};
     if (config.shutdown_grace > config.failover_confirm_time) {
         actions.push_back(fmt::format("A primary that was shut down cleanly gets {:g} s to return (shutdown_grace).",
                                       Seconds(config.shutdown_grace).count()));

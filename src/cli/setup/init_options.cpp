@@ -31,6 +31,8 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         {"role", 0, OptionValue::required, store_value(options.role)},
         {"listen", 0, OptionValue::required, store_value(options.listen)},
         {"no-failover", 0, OptionValue::none, store_constant(options.no_failover, true)},
+        {"synchronous", 0, OptionValue::none, store_constant(options.synchronous, true)},
+        {"use-slots", 0, OptionValue::none, store_constant(options.use_slots, true)},
         {"yes", 0, OptionValue::none, store_constant(options.yes, true)},
         {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
         {"no-start", 0, OptionValue::none, store_constant(options.start, false)},

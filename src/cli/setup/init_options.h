@@ -26,6 +26,8 @@ password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
 
   --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
   --yes             turn automatic failover on without asking
+  --synchronous     lose no acknowledged commit in a failover: commits wait for a standby (sets synchronous_mode = on)
+  --use-slots       keep WAL for standbys that are away, in replication slots (sets use_slots = on)
   --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
   --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
   --no-start        do not start pgbalancer
@@ -39,6 +41,8 @@ struct InitOptions {
     std::string role = "pgbalancer";
     std::string listen; // empty = leave listen_addresses as it is
     bool no_failover = false;
+    bool synchronous = false;
+    bool use_slots = false;
     bool yes = false;
     bool print_sql = false;
     bool start = true;

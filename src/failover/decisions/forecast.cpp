@@ -3,8 +3,8 @@
 #include "common/clock.h"
 #include "common/result.h"
 #include "config/discovery.h"
+#include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
-#include "failover/synchronous_standby.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
 

@@ -1,5 +1,7 @@
 // replication_conditions.cpp: the conditions of streaming replication: whether standbys can follow a primary, confirm
 // its commits, and find its WAL after an absence. Their queries and hints are in kConditions (conditions.cpp).
+#include "common/clock.h"
+#include "failover/commit_holders.h"
 #include "failover/decisions/checked_node.h"
 #include "failover/successor.h"
 #include "pgclient/logins.h"
@@ -33,8 +35,31 @@ std::string stays_on_timeline(const CheckedNode &subject) {
 
 namespace {
 
+bool is_managed(const CheckedNode &subject) {
+    const ClusterAnswers &cluster = subject.cluster;
+    return cluster.shared != nullptr ? cluster.shared->synchronous().record.read().promise.is_managed
+                                     : cluster.config.synchronous_mode != SynchronousMode::off;
+}
+
+bool is_strict(const CheckedNode &subject) {
+    return is_managed(subject) && subject.cluster.config.synchronous_mode == SynchronousMode::strict;
+}
+
+// Returns true if another standby could confirm commits with synchronous_mode.
+bool has_other_standby(const CheckedNode &subject) {
+    return std::ranges::any_of(subject.other_standbys(), [&](const CheckedNode &other) {
+        const SharedState *shared = subject.cluster.shared;
+        return !other.backend().tags.nosync() && !has_no_source(other.asked().answers) &&
+               (shared == nullptr || !is_taken_out(current_snapshot(*shared, other.node).status));
+    });
+}
+
+// Returns the operator's list, of which there is none with synchronous_mode.
 // A promotion reloads a standby's configuration, so the value in its files counts.
 std::string_view synchronous_names_of(const CheckedNode &subject) {
+    if (is_managed(subject)) {
+        return {};
+    }
     const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
     return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
 }
@@ -84,7 +109,14 @@ std::string commits_wait(const CheckedNode &subject) {
 }
 
 std::string commits_wait_after_failover(const CheckedNode &subject) {
-    return commits_would_wait(subject, "failover", names_of_followers(subject));
+    if (is_strict(subject) && !has_other_standby(subject)) {
+        return "after a failover to this node, commits would wait: synchronous_mode is strict, and no standby would "
+               "follow it\tadd a standby, or set synchronous_mode = on";
+    }
+    const std::string problem = commits_would_wait(subject, "failover", names_of_followers(subject));
+    return problem.empty()
+               ? ""
+               : problem + "\tlist all servers in that setting, and run one more standby than commits wait for";
 }
 
 std::string commits_wait_after_switchover(const CheckedNode &subject) {
@@ -96,7 +128,8 @@ std::string commits_wait_after_switchover(const CheckedNode &subject) {
 }
 
 std::string becomes_asynchronous(const CheckedNode &subject) {
-    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
+    return !is_managed(subject) && subject.has_answer("synchronous_standby_names") &&
+                   synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
                ? fmt::format(
                      "after a promotion of this node, replication would be asynchronous: only the primary has {}",
@@ -115,9 +148,7 @@ bool has_told_name(const CheckedNode &node) {
 // The name that a switchover or a recovery gives the node.
 std::string configured_name(const CheckedNode &node) { return node.backend().application_name; }
 
-std::string present_name(const CheckedNode &node) {
-    return has_told_name(node) ? std::string(node.answer("standby_name")) : configured_name(node);
-}
+std::string present_name(const CheckedNode &node) { return streaming_name(node.backend(), node.asked().answers); }
 
 bool streams_from_standby(const CheckedNode &subject) {
     return is_cascading(subject.asked().answers, subject.primary().asked().answers) &&
@@ -208,6 +239,103 @@ std::string shares_listed_name(const CheckedNode &subject) {
                : "";
 }
 
+std::string streaming_name(const BackendConfig &server, const Answers &answers) {
+    const auto told = answers.find("standby_name");
+    return reported_role(answers) == NodeRole::standby && told != answers.end() && !told->second.empty()
+               ? told->second
+               : server.application_name;
+}
+
+// ---- synchronous_mode ----
+
+namespace {
+
+std::string_view why_list_is_fixed(const CheckedNode &node) {
+    if (node.answer("allow_alter_system") == "off") {
+        return "allow_alter_system is off";
+    }
+    if (node.answer("synchronous_names_source") == "command line") {
+        return "synchronous_standby_names is set on the server's command line";
+    }
+    const std::string_view user = node.answer("ordinary_user");
+    return !user.empty() && user == admin_login(node.cluster.config).user ? "cluster_admin_user is not a superuser"
+                                                                          : "";
+}
+
+} // namespace
+
+std::string why_no_synchronous_mode(const ClusterAnswers &cluster) {
+    for (const CheckedNode &node : CheckedNode(cluster, -1).all_nodes()) {
+        const bool may_be_primary =
+            node.is_primary() || (node.backend().allow_to_failover && !node.backend().tags.nofailover());
+        if (const std::string_view why = why_list_is_fixed(node); may_be_primary && !why.empty()) {
+            return fmt::format("node {}: {}", node.backend().id, why);
+        }
+    }
+    return cluster.config.use_watchdog && cluster.shared != nullptr ? why_group_lacks_mode(*cluster.shared) : "";
+}
+
+std::string cannot_be_managed(const CheckedNode &subject) {
+    const std::string_view why = why_list_is_fixed(subject);
+    return !why.empty() && is_managed(subject) && (subject.is_primary() || !subject.backend().tags.nofailover())
+               ? fmt::format("synchronous_mode cannot work: {}", why)
+               : "";
+}
+
+std::string lacks_synchronous_standby(const CheckedNode &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    const Config &config = subject.cluster.config;
+    if (shared == nullptr || !subject.is_primary() || !cannot_be_managed(subject).empty() ||
+        (!is_managed(subject) && config.synchronous_mode == SynchronousMode::off)) {
+        return {};
+    }
+    const SynchronousPromise promise = shared->synchronous().record.read().promise;
+    const std::string member = config.use_watchdog ? why_group_lacks_mode(*shared) : "";
+    if (!promise.is_managed) {
+        return "synchronous_mode is not in force: " + (member.empty() ? "the leader has not turned it on" : member);
+    }
+    if (!member.empty()) {
+        return member + ", and may lose commits in a failover\tupdate that pgbalancer";
+    }
+    if (const SynchronousStatus status = shared->synchronous().status.read(); !status.problem.view().empty()) {
+        return std::string(status.problem.view());
+    }
+    const auto holds = [&](const CheckedNode &node) { return promise.holders[node.node]; };
+    if (std::ranges::any_of(subject.other_standbys(), holds)) {
+        return {};
+    }
+    return is_strict(subject)
+               ? "commits wait for a synchronous standby\tstart or recover a standby, or set synchronous_mode = on"
+               : "the primary has no synchronous standby, so no failover is possible\tstart, attach or recover a "
+                 "standby";
+}
+
+std::string shares_streaming_name(const CheckedNode &subject) {
+    if (!is_managed(subject) || !subject.is_standby() || subject.backend().tags.nosync()) {
+        return {};
+    }
+    for (const CheckedNode &other : subject.all_nodes()) {
+        if (other.node != subject.node && other.node != subject.cluster.primary && !other.backend().many_servers &&
+            equals_ignoring_case(present_name(other), present_name(subject))) {
+            return fmt::format("the standby cannot be synchronous, because node {} is also called \"{}\"",
+                               other.backend().id, present_name(subject));
+        }
+    }
+    return {};
+}
+
+std::string list_was_changed(const CheckedNode &subject) {
+    constexpr int64_t kShownForUs = 600'000'000;
+    if (subject.cluster.shared == nullptr || !subject.is_primary() || !is_managed(subject)) {
+        return {};
+    }
+    const SynchronousStatus status = subject.cluster.shared->synchronous().status.read();
+    return status.foreign_monotonic_us != 0 && monotonic_now_us() - status.foreign_monotonic_us < kShownForUs
+               ? fmt::format("synchronous_standby_names was changed to '{}' outside pgbalancer, which overrides that",
+                             status.foreign_list.view())
+               : "";
+}
+
 // ---- Keeping WAL ----
 
 namespace {
@@ -294,7 +422,10 @@ std::string absence_warnings(const SharedState &shared, const Config &config, in
         return {};
     }
     std::vector<std::string> warnings;
-    if (commits_depend_on(standby, shared)) {
+    if (is_strict(standby) && !has_other_standby(standby)) {
+        warnings.emplace_back("commits will hang while this standby is stopped, because synchronous_mode is strict "
+                              "(first bring another one into service, or set synchronous_mode = on)");
+    } else if (commits_depend_on(standby, shared)) {
         warnings.emplace_back("commits will hang while this synchronous standby is stopped (first bring another one "
                               "into service, or clear synchronous_standby_names on the primary and reload it)");
     }

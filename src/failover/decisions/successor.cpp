@@ -1,5 +1,6 @@
 #include "failover/successor.h"
 
+#include "failover/commit_holders.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -117,6 +118,9 @@ class SuccessorChoice {
             if (node.node != rules_.old_primary) {
                 assess(node);
             }
+        }
+        for (const Candidate &candidate : candidates_) {
+            compare_with_holders(candidate);
         }
         const auto left = std::ranges::find_if(result_.nodes, &Assessment::already_promoted);
         if (left != result_.nodes.end() && !rules_.is_switchover) {
@@ -240,10 +244,22 @@ class SuccessorChoice {
     bool has_every_commit(const Candidate &candidate) const {
         const auto ahead =
             std::ranges::count_if(holders_, [&](const CommitHolder &holder) { return is_ahead(holder, candidate); });
+        if (rules_.needs_proof) {
+            return ahead < std::ssize(holders_); // each holder has every commit
+        }
         return ahead == 0 || (knows_synchronous_standbys() && static_cast<uint64_t>(ahead) < rules_.num_sync);
     }
+    void compare_with_holders(const Candidate &candidate) {
+        Assessment &assessment = assessment_of(candidate);
+        assessment.has_every_commit =
+            rules_.num_sync > 0 && knows_synchronous_standbys() && !holders_.empty() && has_every_commit(candidate);
+        for (const CommitHolder &holder : holders_) {
+            assessment.ahead[holder.facts->node] = is_ahead(holder, candidate);
+        }
+    }
+    // With synchronous_mode the proof decides, because no client was told of a commit in the WAL that is missing.
     bool is_close_enough(const Candidate &candidate) const {
-        return rules_.require_lag_below == 0 ||
+        return rules_.require_lag_below == 0 || rules_.needs_proof ||
                missing_bytes(candidate.received_lsn, rules_.accepted.lsn) <= rules_.require_lag_below;
     }
 
@@ -396,6 +412,11 @@ class SuccessorChoice {
             result_.obstacle = fmt::format("{} may have its WAL from the quarantined primary, and lack commits that {} "
                                            "has; to keep those, run bctl nodes promote {} --force",
                                            name, overtaken->name, overtaken->id);
+        } else if (careful && rules_.needs_proof && holders_.empty()) {
+            result_.obstacle =
+                fmt::format("no failover is possible without a synchronous standby: {} may lack acknowledged "
+                            "commits; to accept their loss, run bctl nodes promote {} --force",
+                            name, chosen.facts->id);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
             bool is_replaying = false;
@@ -413,14 +434,15 @@ class SuccessorChoice {
                             knows_synchronous_standbys() ? "" : "the synchronous standbys are not known, so ", name,
                             others, is_replaying ? "a retry after its replay may succeed; " : "", chosen.facts->id,
                             rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
-        } else if (careful && chosen.facts->missed_wal && rules_.wanted < 0 &&
+        } else if (careful && !rules_.needs_proof && chosen.facts->missed_wal && rules_.wanted < 0 &&
                    chosen.received_lsn < last_record_end(rules_.accepted)) {
             result_.obstacle = fmt::format("{} was down while the primary wrote, and lacks {} bytes of its WAL; to "
                                            "accept their loss, run bctl nodes promote {}",
                                            name, missing, chosen.facts->id);
         } else {
             result_.successor = chosen.facts->node;
-            result_.loss = rules_.accepted.lsn == 0
+            result_.loss = rules_.needs_proof && has_every_commit(chosen) ? "the node has every synchronous commit"
+                           : rules_.accepted.lsn == 0
                                ? "how much WAL is lost is not known"
                                : fmt::format("{} bytes of WAL are lost, and any that the old primary wrote after its "
                                              "last check",
@@ -522,8 +544,9 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node) {
 
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     NodeFacts facts = node_facts(node, current_snapshot(shared, node), config.backends[static_cast<size_t>(node)]);
-    facts.maybe_synchronous = shared.synchronous_unknown();
-    facts.synchronous = shared.is_synchronous(node);
+    const CommitHolders holders = commit_holders(shared);
+    facts.maybe_synchronous = holders.is_unknown;
+    facts.synchronous = holders.nodes[node];
     facts.lags = !shared.lag_remark(node).empty();
     if (NodeObservation seen; shared.read_observation(node, seen)) {
         facts.forks = seen.forks;
@@ -543,10 +566,12 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
         last.node == shared.former_primary() && last.timeline == accepted.timeline) {
         add_position(accepted, last.lsn);
     }
+    const CommitHolders holders = commit_holders(shared);
     return {.old_primary = old_primary,
             .accepted = accepted,
-            .num_sync = shared.num_sync(),
-            .doubt = shared.synchronous_warning(),
+            .num_sync = holders.num_sync,
+            .doubt = holders.doubt,
+            .needs_proof = holders.needs_proof,
             .require_lag_below = config.failover_require_lag_below,
             .require_writable = config.failover_require_writable,
             .by_command = !config.failover_command.empty()};

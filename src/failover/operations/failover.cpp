@@ -2,6 +2,7 @@
 // run_failover().
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
 
 #include <algorithm>
@@ -442,7 +443,7 @@ Succession fence(RunningOperation &op, Succession succession, const std::optiona
 // Waits for the workers and peers that have not applied the hold in time, while they could still acknowledge a commit
 // that the survey would miss. The wait ends: a peer loses its right to write, and a hanging worker is replaced.
 Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
-    const bool has_guarantee = !op.force && (op.shared.num_sync() > 0 || op.shared.synchronous_unknown());
+    const bool has_guarantee = !op.force && commit_holders(op.shared).protects_commits();
     const auto is_safe = [&] {
         return op.needs_permission
                    ? op.shared.peers_comply() // this includes the local workers

@@ -2,6 +2,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/commands.h"
+#include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
 #include "pgclient/server_text.h"
 
@@ -267,6 +268,9 @@ bool lacks_standbys(RunningOperation &op, int primary) {
     }
     if (op.operation.kind == OperationKind::switchover) {
         connected.push_back(op.backend(op.operation.old_primary).application_name);
+    }
+    if (commit_holders(op.shared).needs_proof) { // the list is set once the primary is in use
+        return row && connected.empty() && op.config.synchronous_mode == SynchronousMode::strict;
     }
     return row && !parse_synchronous_names(row->front()).is_met_by(connected);
 }

@@ -1,6 +1,8 @@
 // promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
 #include "common/log.h"
+#include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
+#include "failover/synchronous_policy.h"
 #include "pgclient/server_queries.h"
 
 #include <algorithm>
@@ -499,6 +501,13 @@ Status promote_over_sql(RunningOperation &op, int node, std::chrono::millisecond
 }
 
 Status promote(RunningOperation &op, int node) {
+    // The new primary commits nothing until the record names it. If this statement arrives late, commits only wait.
+    if (commit_holders(op.shared).needs_proof) {
+        const Status set = alter_setting(op, node, "synchronous_standby_names", std::string(kAwaitNoStandby));
+        if (Status loaded = set ? reload_server(op, node) : set; !loaded && (!op.force || op.resumes)) {
+            return loaded;
+        }
+    }
     return op.config.failover_command.empty() ? promote_over_sql(op, node, op.config.failover_command_timeout)
                                               : promote_by_command(op, node);
 }

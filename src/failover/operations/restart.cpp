@@ -1,5 +1,6 @@
 // restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/operation.h"
 #include "failover/operations/steps.h"
 #include "ipc/operation_hints.h"
@@ -130,6 +131,9 @@ class Restart {
         if (!idle && !op_.force) {
             return op_.reporter.fail(fmt::format("not restarted: {}", idle.error().message));
         }
+        if (!is_primary_ && commit_holders(op_.shared).needs_proof) {
+            (void)op_.await([this] { return !awaits_release(op_.shared, node_); }, kStatementTime, kRestartPoll);
+        }
         warnings_ += terminated_remark(drain_.terminated());
         op_.reporter.progress(50, "restarting " + op_.name(node_));
         return restart();
@@ -238,6 +242,11 @@ class Restart {
                 return op_.reporter.fail(fmt::format("{} was the primary, and has come back as a standby", name));
             }
             op_.reporter.promoted(node_);
+            // A reload wakes the standbys, which may sleep before they connect again. Commits wait for them.
+            if (commit_holders(op_.shared).needs_proof) {
+                (void)op_.query_nodes(
+                    followers(op_, node_), [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kTakeOutTime);
+            }
         }
         return op_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
     }

@@ -2,9 +2,7 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
-#include "common/log.h"
 #include "pgclient/logins.h"
-#include "shm/names.h"
 
 #include <algorithm>
 #include <utility>
@@ -26,14 +24,6 @@ std::vector<std::string> application_names(const Config &config) {
     return names;
 }
 
-SynchronousSet::Members synchronous_members(const SharedState &shared) {
-    SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
-    for (int i = 0; i < shared.node_count(); i++) {
-        members.nodes.push_back(shared.is_synchronous(i));
-    }
-    return members;
-}
-
 } // namespace
 
 // ---- PositionSampler ----
@@ -41,17 +31,16 @@ SynchronousSet::Members synchronous_members(const SharedState &shared) {
 PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses,
                                  const Config &config, std::function<void()> on_synchronous_change,
                                  PositionWakeups wakeups)
-    : loop_(loop), shared_(shared), addresses_(addresses), on_synchronous_change_(std::move(on_synchronous_change)),
-      table_(application_names(config)), synchronous_(synchronous_members(shared)), settings_(shared, config),
-      published_(table_.positions()), commits_(loop, shared, table_, servers_, wakeups.to_health),
-      wakeup_to_workers_(wakeups.to_workers) {
+    : loop_(loop), shared_(shared), addresses_(addresses), table_(application_names(config)),
+      synchronous_(shared, std::move(on_synchronous_change)), settings_(shared, config), published_(table_.positions()),
+      commits_(loop, shared, table_, servers_, wakeups.to_health), wakeup_to_workers_(wakeups.to_workers) {
     for (int i = 0; i < static_cast<int>(config.backends.size()); i++) {
         shared_.publish_position(i, published_[static_cast<size_t>(i)]);
         shared_.publish_details(i, {});
         servers_.push_back(std::make_unique<NodeServers>(loop_, shared_, i, config.backends[static_cast<size_t>(i)].id,
                                                          static_cast<PositionConnection::Owner &>(*this)));
     }
-    note_gap();
+    synchronous_.note_gap();
     configure(config);
 }
 
@@ -77,17 +66,7 @@ void PositionSampler::configure(const Config &config) {
         period_.arm<&PositionSampler::on_period>(loop_, std::max(config.sr_check_period, kShortestPeriod), this, true);
         on_period();
     } else {
-        note_gap();
-    }
-}
-
-// While a primary is not sampled, any standby may become synchronous unnoticed.
-void PositionSampler::note_gap() {
-    NodeObservation seen;
-    const int primary = shared_.primary_node();
-    if (primary >= 0 && shared_.read_observation(primary, seen) && seen.replication != ReplicationMode::asynchronous) {
-        shared_.note_synchronous_unknown(true);
-        on_synchronous_change_();
+        synchronous_.note_gap();
     }
 }
 
@@ -102,8 +81,8 @@ void PositionSampler::find_gap() {
     const std::chrono::nanoseconds alive_at = std::exchange(primary_answers_, answers) != answers
                                                   ? monotonic_now()
                                                   : std::chrono::microseconds(seen.asked_monotonic_us);
-    if (alive_at - synchronous_sampled_at_ > longest_spacing_ && !shared_.synchronous_unknown()) {
-        note_gap();
+    if (alive_at - synchronous_sampled_at_ > longest_spacing_) {
+        synchronous_.note_gap();
     }
 }
 
@@ -137,10 +116,7 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
     } else {
         table_.take(node, sample);
     }
-    if (synchronous_.take_standby(node, sample) && !shared_.is_synchronous(node)) {
-        shared_.note_synchronous(node, true);
-        on_synchronous_change_();
-    }
+    synchronous_.take_standby(node, sample);
     if (node == table_.primary() && !sample.in_recovery && sample.lsn != 0) {
         const FunctionSet refused = servers_[static_cast<size_t>(node)]->refused_functions();
         // Without its timeline, a position is only reported. It must not count as accepted unless it is flushed.
@@ -152,46 +128,11 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
              .answered_monotonic_us = monotonic_now_us()});
         // Without synchronous_standby_names, replication would seem asynchronous. So the last known set stays.
         if ((refused & ServerFunction::current_setting) == 0) {
-            note_synchronous(sample);
+            synchronous_sampled_at_ = std::chrono::microseconds(sample.queried_us);
+            synchronous_.take_primary(table_, sample, promotes_standbys_);
         }
     }
     publish();
-}
-
-void PositionSampler::note_synchronous(PositionSample sample) {
-    // Without pg_monitor, every listed standby counts as synchronous, with the position that the standby reports.
-    for (const std::string &name : sample.hidden_candidates) {
-        WalSenderRow sender{.application_name = name, .state = {}, .sync_state = "quorum"};
-        for (size_t node = 0; node < table_.positions().size(); node++) {
-            const NodePosition &position = table_.positions()[node];
-            if (sender.is_from(table_.application_names()[node]) && position.timeline == sample.timeline) {
-                sender.flushed_lsn = position.received_lsn;
-            }
-        }
-        sample.senders.push_back(std::move(sender));
-    }
-    synchronous_sampled_at_ = std::chrono::microseconds(sample.queried_us);
-    const bool was_unknown = shared_.synchronous_unknown();
-    if (was_unknown) {
-        synchronous_.note_gap();
-    }
-    const SynchronousSet::Members before = synchronous_.members();
-    synchronous_.take(table_.primary(), sample, table_.application_names());
-    const auto &[nodes, num_sync] = synchronous_.members();
-    if (was_unknown || synchronous_.members() != before) {
-        for (size_t i = 0; i < nodes.size(); i++) {
-            shared_.note_synchronous(static_cast<int>(i), nodes[i]);
-        }
-        shared_.note_num_sync(num_sync);
-        shared_.note_synchronous_unknown(false);
-        on_synchronous_change_();
-    }
-    const SynchronousWarning doubt = promotes_standbys_ ? synchronous_.doubt() : SynchronousWarning::none;
-    shared_.note_synchronous_warning(doubt);
-    if (doubt != SynchronousWarning::none && doubt != logged_doubt_) {
-        logged_doubt_ = doubt;
-        log_at(LogLevel::warning, "{}", warning_of(doubt).data());
-    }
 }
 
 void PositionSampler::on_settings(int node, ServerSettings settings, int64_t queried_us) {
@@ -233,7 +174,7 @@ void PositionSampler::publish() {
     bool is_fresher = false;
     for (size_t i = 0; i < published_.size(); i++) {
         NodePosition now = table_.positions()[i];
-        // A nosync standby is always published as "async". note_synchronous() separately publishes whether commits wait
+        // A nosync standby is always published as "async". SynchronousWatch separately publishes whether commits wait
         // for it anyway.
         if (nosync_[i] && !now.replication_sync_state.view().empty()) {
             now.replication_sync_state.set("async");

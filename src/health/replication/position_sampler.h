@@ -12,6 +12,7 @@
 #include "health/replication/node_servers.h"
 #include "health/replication/position_table.h"
 #include "health/replication/settings_comparison.h"
+#include "health/replication/synchronous_watch.h"
 #include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
@@ -42,24 +43,20 @@ class PositionSampler final : private PositionConnection::Owner {
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
     void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
     void note_primary();
-    void note_gap();
     void find_gap();
-    void note_synchronous(PositionSample sample);
     void publish();
 
     EventLoop &loop_;
     SharedState &shared_;
     const AddressBook &addresses_;
-    std::function<void()> on_synchronous_change_;
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
-    SynchronousSet synchronous_;
+    SynchronousWatch synchronous_;
     std::chrono::nanoseconds synchronous_sampled_at_{0};
     std::chrono::nanoseconds longest_spacing_{0}; // between two samples of the primary, without a gap
     uint64_t primary_answers_ = 0;                // SharedState::answers() at the last period
     SettingsComparison settings_;
-    SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
-    bool promotes_standbys_ = false;                             // if not, no warning about a failover is given
+    bool promotes_standbys_ = false; // if not, no warning about a failover is given
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_;                          // by node index: whether backend_tagsN has nosync
     std::vector<std::unique_ptr<NodeServers>> servers_; // by node index

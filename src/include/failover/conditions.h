@@ -79,6 +79,11 @@ bool has_no_source(const Answers &answers);
 // Returns true if the primary has WAL receivers, but none with the standby's name: it streams from another server.
 bool is_cascading(const Answers &standby, const Answers &primary);
 
+// Returns the application_name that the standby has told, or else the one that pgbalancer would give it.
+std::string streaming_name(const BackendConfig &server, const Answers &answers);
+// Returns why synchronous_mode would not work, or an empty text.
+std::string why_no_synchronous_mode(const ClusterAnswers &cluster);
+
 // Returns true if `command` uses backend_data_directoryN, and the server has found another server's data there.
 bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers);
 

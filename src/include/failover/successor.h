@@ -64,6 +64,7 @@ struct SuccessionRules {
     AcceptedHistory accepted = {};
     uint32_t num_sync = 0; // every acknowledged commit is on at least this many synchronous standbys
     SynchronousWarning doubt = SynchronousWarning::none;
+    bool needs_proof = false;       // see CommitHolders
     uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
     bool require_writable = false;  // a standby with NodeFacts::no_writes is promoted only if it is `wanted`
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
@@ -86,6 +87,8 @@ struct Assessment {
     std::string reason = {};         // why the node was chosen or rejected
     uint64_t lost_bytes = 0;         // WAL of the primary that the node lacks; set only if `eligible`
     uint64_t replay_bytes = 0;       // WAL that the node must replay before it becomes a primary
+    bool has_every_commit = false;   // synchronous replication proves that the node has every acknowledged commit
+    NodeSet ahead = {};              // the synchronous standbys that may have more WAL
 };
 
 struct Succession {

@@ -50,7 +50,7 @@ enum class ControlType : uint16_t {
     reload_done = 19,    // text: the child has applied the latest configuration, except for what the text names
     drained = 20,        // no body: this worker has no more of what the shutdown waits for
     node_report = 21,    // NodeBody, from health only: the node's observation in shared memory has changed
-    sync_report = 22,    // no body, from health only: NodeShm::synchronous has changed
+    sync_report = 22,    // no body, from health only: SynchronousShm has news for the supervisor
     reload_refused = 23, // no body, instead of reload_done: the child keeps its old configuration, and logs why
     members = 24,        // MembersBody, from health only: the member list from backend_discovery has changed
     server_needed = 25,  // no body: a client needs a server while the servers are left to sleep

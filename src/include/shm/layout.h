@@ -14,6 +14,7 @@
 #include "shm/node_layout.h"
 #include "shm/pool_layout.h"
 #include "shm/primitives.h"
+#include "shm/synchronous_layout.h"
 #include "shm/wait_layout.h"
 #include "shm/watchdog_layout.h"
 
@@ -533,13 +534,6 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // Grows after the health process publishes a NodePosition, and when a worker calls note_server_reload().
     alignas(kCacheLineBytes) std::atomic<uint64_t> positions_generation;
     DoubleSeqlockShm<PrimaryPosition> primary_position;
-    // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.
-    std::atomic<uint32_t> num_sync;
-    // Commits may have waited for standbys without NodeShm::synchronous, so every standby counts as synchronous. Set
-    // when the supervisor accepts a primary that may be synchronous, and after a gap in the samples of that primary.
-    // The primary's next sample clears it. It is saved and agreed together with NodeShm::synchronous.
-    std::atomic<bool> synchronous_unknown;
-    std::atomic<SynchronousWarning> synchronous_warning;
     SeqlockShm<TimelineHistory> timelines;
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
@@ -567,6 +561,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     WatchdogShm watchdog;
     InstancesShm instances;
     SupervisionShm supervision;
+    SynchronousShm synchronous;
     alignas(kCacheLineBytes) PoolsShm pools;
 };
 

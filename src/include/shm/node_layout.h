@@ -404,11 +404,6 @@ struct alignas(kCacheLineBytes) NodeShm {
     // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
     DoubleSeqlockShm<FixedText<192>> lag_remark; // written by the health process; see health/diagnosis/problem_policy.h
-    // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only
-    // standby that has them (see SynchronousSet). Written by the health process. The supervisor sets it from the
-    // saved state at startup, and from the peers' agreed state while there is no primary. The value stays when the
-    // primary or the standby is lost.
-    std::atomic<bool> synchronous{false};
     // Written by any process: the id of a standby that a login has reached, and that NodePosition::servers lacks.
     std::atomic<uint64_t> uncovered_server{0};
 };

@@ -131,20 +131,7 @@ class SharedState {
         return segment().primary_position.read(position) ? position : PrimaryPosition();
     }
     uint64_t primary_lsn() const { return primary_position().lsn; }
-    // The health process notes these, and any process reads them: see NodeShm::synchronous and SegmentShm::num_sync.
-    void note_synchronous(int index, bool on) { node(index).synchronous.store(on, std::memory_order_relaxed); }
-    bool is_synchronous(int index) const { return node(index).synchronous.load(std::memory_order_relaxed); }
-    void note_num_sync(uint32_t number) { segment().num_sync.store(number, std::memory_order_relaxed); }
-    uint32_t num_sync() const { return segment().num_sync.load(std::memory_order_relaxed); }
-    // Clear this after noting the synchronous standbys, and read it before reading them.
-    void note_synchronous_unknown(bool unknown) { segment().synchronous_unknown.store(unknown); }
-    bool synchronous_unknown() const { return segment().synchronous_unknown.load(); }
-    void note_synchronous_warning(SynchronousWarning doubt) {
-        segment().synchronous_warning.store(doubt, std::memory_order_relaxed);
-    }
-    SynchronousWarning synchronous_warning() const {
-        return segment().synchronous_warning.load(std::memory_order_relaxed);
-    }
+    SynchronousShm &synchronous() const { return segment().synchronous; }
 
     // -- Workers and their server connections.
     WorkerShm &worker(int index) const { return table<WorkerShm>(layout_.workers)[index]; }

@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 #include "common/text_table.h"
+#include "failover/commit_holders.h"
 #include "failover/forecast.h"
 #include "failover/operation.h"
 #include "pgclient/optional_functions.h"
@@ -46,7 +47,7 @@ std::string lag_text(const SharedState &shared, const NodeReport &node) {
 std::string remark_of(const SharedState &shared, const NodeReport &report) {
     const NodeSnapshot &node = report.snapshot;
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
-                     : report.is_primary                    ? warning_of(shared.synchronous_warning())
+                     : report.is_primary                    ? warning_of(commit_holders(shared).doubt)
                                                             : "");
     for (const std::string &remark :
          {login_remark(report.logins), shared.settings_remark(report.index), refusal_remark(report.refused_functions()),

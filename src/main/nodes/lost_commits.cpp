@@ -66,12 +66,13 @@ std::string loss_by_promotion(const SharedState &shared, const NodeTable &table,
     }
     const Forecast forecast = forecast_failover(shared, config);
     const Assessment *assessed = forecast.succession.find(chosen->index);
-    if (!force && (assessed == nullptr || assessed->lost_bytes == 0)) {
+    if (!force && (assessed == nullptr || assessed->lost_bytes == 0 || assessed->has_every_commit)) {
         return {};
     }
     std::vector<int> holders{primary};
     for (const NodeReport &other : nodes) {
-        if (other.index != primary && other.index != chosen->index && other.snapshot.former_lsn > wal_of(*chosen)) {
+        if (other.index != primary && other.index != chosen->index &&
+            (other.snapshot.former_lsn > wal_of(*chosen) || (assessed != nullptr && assessed->ahead[other.index]))) {
             holders.push_back(other.index);
         }
     }

@@ -312,6 +312,8 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
     epoch_ = std::max(epoch_, agreed.epoch);
     forget_leaders_numbers();
     adopt_history(agreed);
+    promise_ = stored_promise_ = agreed.promise;
+    begin_revision();
     int primary = -1;
     for (const SavedNode &node : agreed.nodes) {
         const int index = find(node);
@@ -331,12 +333,9 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
         primary = node.id == agreed.primary ? index : primary;
         adopt(index, node, adoption.changes);
     }
-    // Use the agreed num_sync only without a primary. Otherwise the local health process has a fresher value.
+    // With a primary, the local health process has fresher samples.
     if (primary_ < 0) {
-        const bool lacks_one = std::ranges::any_of(
-            agreed.nodes, [this](const SavedNode &node) { return node.synchronous && find(node) < 0; });
-        shared_.note_num_sync(agreed.num_sync);
-        shared_.note_synchronous_unknown(agreed.synchronous_unknown || lacks_one);
+        remember_standbys(agreed);
     }
     if (primary >= 0 && lineage_.last_primary >= 0 && primary != lineage_.last_primary) {
         adoption.changes.push_back(fmt::format("the primary is node {}, not node {}", at(primary).published.id,
@@ -370,7 +369,6 @@ void NodeTable::adopt(int index, const SavedNode &agreed, std::vector<std::strin
     node.own_wal = agreed.own_wal;
     if (primary_ < 0) {
         node.missed_lsn = agreed.missed_wal && node.missed_lsn == 0 ? lineage_.history.lsn : node.missed_lsn;
-        shared_.note_synchronous(index, agreed.synchronous);
     }
     node.weight = agreed.weight;
     const double weight = agreed.weight.value_or(node.configured_weight);

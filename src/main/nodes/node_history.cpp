@@ -2,6 +2,7 @@
 #include "main/nodes/node_table.h"
 
 #include "common/log.h"
+#include "failover/commit_holders.h"
 #include "failover/conditions.h"
 
 #include <algorithm>
@@ -308,20 +309,11 @@ void NodeTable::set_successor(int index, bool gives_up_tail) {
     }
 }
 
-// Returns false if a standby that is not a node may have confirmed commits which no failover can find.
-bool NodeTable::knows_synchronous_standbys() const {
-    bool is_synchronous = shared_.synchronous_warning() != SynchronousWarning::none;
-    for (int i = 0; i < size(); i++) {
-        is_synchronous = is_synchronous || shared_.is_synchronous(i);
-    }
-    return !shared_.synchronous_unknown() && (shared_.num_sync() > 0 || !is_synchronous);
-}
-
 void NodeTable::expect_promotion(int index) {
     set_successor(index, true);
     AcceptedHistory &history = lineage_.history;
     history.promotion_us = wall_now_us();
-    history.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || knows_synchronous_standbys();
+    history.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !commit_holders(shared_).may_miss_commits();
     if (!history.gives_up_tail) {
         log_at(LogLevel::warning,
                "the synchronous standbys are not known, so the old primary may have acknowledged commits that node {} "

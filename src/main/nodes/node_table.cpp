@@ -2,6 +2,7 @@
 
 #include "common/log.h"
 #include "config/discovery.h"
+#include "failover/commit_holders.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
 
@@ -68,9 +69,6 @@ void NodeTable::assign_node_slots(const Config &config) {
                 shared_.free_node_index(static_cast<int>(i));
                 former_primary_ = former_primary_ == static_cast<int>(i) ? -1 : former_primary_;
             }
-            if (backend.removed && shared_.is_synchronous(static_cast<int>(i))) {
-                shared_.note_synchronous_unknown(true); // the server may be another node now, at a new address
-            }
             // The node was added again or removed. In both cases, forget what was known about it.
             const uint64_t epoch = nodes_[i].published.epoch;
             const NodeStatus status = nodes_[i].published.status;
@@ -111,13 +109,11 @@ void NodeTable::follow_servers(const SavedNodes &before, const Config &config) {
 void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     epoch_ = saved.epoch;
     lineage_.history = saved.history;
-    shared_.note_num_sync(saved.num_sync);
-    shared_.note_synchronous_unknown(saved.synchronous_unknown);
+    promise_ = saved.promise;
+    remember_standbys(saved);
     for (const SavedNode &then : saved.nodes) {
         if (const int index = find(then); id(index) == then.id && index >= 0) {
             restore(index, then);
-        } else if (then.synchronous) {
-            shared_.note_synchronous_unknown(true); // any node may be that standby
         }
     }
     follow_servers(saved, config);
@@ -144,18 +140,19 @@ void NodeTable::restore(int index, const SavedNode &then) {
     node.was_primary = then.former_primary;
     node.missed_lsn = then.missed_wal ? lineage_.history.lsn : 0;
     node.stored_lsn = then.stored_lsn;
-    shared_.note_synchronous(index, then.synchronous);
     node.weight = then.weight;
     node.configured_weight = then.configured_weight;
 }
 
 SavedNodes NodeTable::saved_nodes() const {
+    const CommitHolders holders = observed_holders(shared_);
     SavedNodes result{.epoch = epoch_,
                       .history = saved_history_,
                       .primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id,
-                      .num_sync = shared_.num_sync(),
-                      .synchronous_unknown = shared_.synchronous_unknown(),
-                      .nodes = {}};
+                      .num_sync = holders.num_sync,
+                      .synchronous_unknown = holders.is_unknown,
+                      .nodes = {},
+                      .promise = promise_};
     for (int i = 0; i < size(); i++) {
         const Node &node = at(i);
         if (node.removed) {
@@ -171,7 +168,7 @@ SavedNodes NodeTable::saved_nodes() const {
                                 .diverged = node.diverged,
                                 .own_wal = node.own_wal,
                                 .missed_wal = node.missed_lsn != 0,
-                                .synchronous = shared_.is_synchronous(i),
+                                .synchronous = holders.nodes[i],
                                 .stored_lsn = node.stored_lsn,
                                 .weight = node.weight,
                                 .configured_weight = node.configured_weight});
@@ -184,12 +181,19 @@ void NodeTable::configure(const Config &config) {
     auto_failback_ = config.auto_failback;
     max_probation_ = config.auto_failback_interval;
     always_primary_ = -1;
+    wanted_mode_ = config.synchronous_mode;
+    has_peers_ = config.use_watchdog;
     promotes_ = promotes_standbys(config);
     recovers_ = promotes_ || (config.backend_discovery.empty() && !config.recovery_command.empty());
     const int last_primary = lineage_.last_primary;
     const SavedNodes before = saved_nodes();
     assign_node_slots(config);
     follow_servers(before, config);
+    if (!std::ranges::equal(before.nodes, saved_nodes().nodes, [](const SavedNode &then, const SavedNode &now) {
+            return then.id == now.id && then.hostname == now.hostname && then.port == now.port;
+        })) {
+        remember_standbys(before);
+    }
     // If the name has dropped the primary, the provider has chosen the server that ran as a second primary beside it.
     for (Node &node : nodes_) {
         if (last_primary >= 0 && at(last_primary).removed && discovers_by_dns(config) &&
@@ -423,7 +427,7 @@ bool NodeTable::update_status() {
         node.server = decide_node(node.server, node.seen, traits_of(i));
         const bool drained = now - node.draining_since >= kMinDrain && shared_.leases(i).none();
         if (node.admin_state == AdminState::draining &&
-            (drained || (node.drain_deadline != 0ns && now >= node.drain_deadline))) {
+            ((drained && !awaits_release(shared_, i)) || (node.drain_deadline != 0ns && now >= node.drain_deadline))) {
             node.admin_state = AdminState::detached;
         }
         if (now >= node.probation_ends_at) {
@@ -452,6 +456,7 @@ bool NodeTable::update_status() {
     choose_primary(all);
     advance_history();
     note_replication_mode();
+    update_promise();
     const int reported = std::exchange(reported_primary_, primary_);
     const bool new_primary = reported != primary_;
     former_primary_ = reported >= 0 ? reported : former_primary_;
@@ -514,20 +519,6 @@ bool NodeTable::update_former_primary(int index, NodeFault fault) {
     }
     urgency_ = std::max(urgency_, Urgency::soon);
     return true;
-}
-
-// Runs before a new primary is published. Clients can commit there before the health process has learned which standbys
-// are synchronous. If no primary was ever seen, only the standbys' settings show whether replication is synchronous.
-void NodeTable::note_replication_mode() {
-    const auto is_synchronous = [](const Node &node) { return node.seen.replication == ReplicationMode::synchronous; };
-    if (primary_ >= 0) {
-        const std::pair mode(primary_, at(primary_).seen.replication);
-        if (std::exchange(noted_mode_, mode) != mode) {
-            shared_.note_synchronous_unknown(mode.second != ReplicationMode::asynchronous);
-        }
-    } else if (lineage_.last_primary < 0 && std::ranges::any_of(nodes_, is_synchronous)) {
-        shared_.note_synchronous_unknown(true);
-    }
 }
 
 void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {

@@ -45,19 +45,31 @@ struct SavedNode {
     bool missed_wal = false;           // see NodeSnapshot
     bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
     bool former_primary = false;       // see NodeSnapshot; never agreed either
-    bool synchronous = false;          // see NodeShm
+    bool synchronous = false;          // see observed_holders()
     uint64_t stored_lsn = 0;           // see NodePosition; not agreed, because the heartbeats carry it
     std::optional<double> weight = {}; // set by an operator
     double configured_weight = 0;      // the configured weight that `weight` overrides
+};
+
+// The record of synchronous_mode; see SynchronousPromise. Servers are named by "host:port".
+struct SavedPromise {
+    uint64_t serial = 0; // grows with each change; 0 = the mode has never been on
+    bool is_managed = false;
+    std::string primary = {};
+    uint32_t timeline = 0;
+    std::string list = {};
+    std::vector<std::string> holders = {};
+    bool operator==(const SavedPromise &) const = default;
 };
 
 struct SavedNodes {
     uint64_t epoch = 0;
     AcceptedHistory history = {};
     int primary = -1;      // node number, not index; -1 = none
-    uint32_t num_sync = 0; // for this field and the next, see SegmentShm
+    uint32_t num_sync = 0; // for this field and the next, see observed_holders()
     bool synchronous_unknown = false;
     std::vector<SavedNode> nodes;
+    SavedPromise promise = {};
 };
 
 class NodeTable {
@@ -181,6 +193,13 @@ class NodeTable {
     enum class Urgency : uint8_t { none, soon, now };
     bool must_be_saved() const { return urgency_ == Urgency::now; }
     Urgency take_urgency() { return std::exchange(urgency_, Urgency::none); }
+    // The primary's list changes only after the promise is stored. If awaits_saving(), sync the state file and call
+    // note_saved(). With other pgbalancers, only their agreement counts.
+    bool awaits_saving() const { return !has_peers_ && stored_promise_ != promise_; }
+    void note_saved();
+    void note_agreed(const SavedPromise &promise);
+    // Call this when a hold has changed, or the health process has made a proposal. check() includes it.
+    void update_promise();
     // One line per node, for the status file.
     std::string description() const;
 
@@ -260,7 +279,6 @@ class NodeTable {
     void update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
     void update_diverged(Node &node);
     void choose_primary(std::span<const ClusterNode> members);
-    void note_replication_mode();
     void end_probations();
     void find_diverged();
     bool update_snapshot(int index, NodeStatus status, const std::string &reason, bool refuses_logins);
@@ -270,7 +288,6 @@ class NodeTable {
     // node_history.cpp
     ServerHistory server_history(int index) const;
     void set_successor(int index, bool gives_up_tail);
-    bool knows_synchronous_standbys() const;
     bool is_promoting() const;
     void forget_successor();
     void renumber(AcceptedHistory &history, std::span<const SavedNode> other) const;
@@ -287,6 +304,16 @@ class NodeTable {
     void note_unsaved(bool is_new_primary);
     std::string explain_unproven(int index) const;
     std::vector<int> nodes_with_more(std::span<const ClusterNode> members, int index) const;
+
+    // node_promise.cpp
+    void remember_standbys(const SavedNodes &known);
+    void judge_standbys(bool are_unknown);
+    void note_replication_mode();
+    bool owns_promise() const { return !has_peers_ || peer_role_ == PeerRole::leads; }
+    std::string last_primary_address() const;
+    void change_promise(const SynchronousPromise &next);
+    void begin_revision();
+    void update_record();
 
     void record(EventType type, int index, const std::string &text, int old_primary = -1);
 
@@ -321,6 +348,12 @@ class NodeTable {
     int former_primary_ = -1;     // the primary before reported_primary_; may be the same node
     // The primary and its mode, as note_replication_mode() last saw them.
     std::pair<int, ReplicationMode> noted_mode_{-1, ReplicationMode::unknown};
+    RememberedStandbys remembered_;
+    SynchronousMode wanted_mode_ = SynchronousMode::off;
+    bool has_peers_ = false; // use_watchdog
+    SavedPromise promise_;
+    SavedPromise stored_promise_;
+    SynchronousRecord record_; // `promise_`, as it is published
     uint64_t epoch_ = 0;
 };
 

@@ -3,6 +3,7 @@
 #include "common/files.h"
 #include "common/json.h"
 #include "common/log.h"
+#include "common/unique_fd.h"
 #include "failover/history.h"
 #include "main/nodes/node_table.h"
 #include "shm/layout.h"
@@ -11,6 +12,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <cstdlib>
+#include <fcntl.h>
 #include <fmt/core.h>
 #include <optional>
 #include <string>
@@ -149,6 +151,38 @@ void JsonFields::weight(const char *name, std::optional<double> &value) {
 namespace {
 
 constexpr int kHistoryVersion = 1;
+constexpr int kPromiseVersion = 1;
+
+void map_promise(JsonFields &fields, SavedPromise &promise) {
+    fields.number("serial", promise.serial);
+    fields.flag("managed", promise.is_managed);
+    fields.text("primary", promise.primary);
+    fields.number("timeline", promise.timeline);
+    fields.text("list", promise.list);
+}
+
+Json promise_to_json(SavedPromise promise) {
+    JsonFields fields;
+    map_promise(fields, promise);
+    Json holders = Json::array();
+    for (const std::string &holder : promise.holders) {
+        holders.add(holder);
+    }
+    return Json::object({{"version", kPromiseVersion}, {"holders", holders}}).merge(fields.object());
+}
+
+// Earlier releases store no promise. The holders in a later version's promise may mean less, so they do not count.
+SavedPromise read_promise(const Json &stored) {
+    SavedPromise promise;
+    JsonFields fields(stored);
+    map_promise(fields, promise);
+    if (stored.member("version").integer() == kPromiseVersion) {
+        for (const Json &holder : stored.member("holders").elements()) {
+            promise.holders.emplace_back(holder.string().value_or(""));
+        }
+    }
+    return promise;
+}
 
 void map_identity(JsonFields &fields, AcceptedHistory &history) {
     std::string identifier = std::to_string(history.system_identifier); // text, because JSON integers are signed
@@ -332,6 +366,9 @@ std::string write_state(const SavedState &state) {
     if (state.nodes.history != AcceptedHistory{}) {
         root.set("history", record_to_json(state.nodes.history));
     }
+    if (state.nodes.promise.serial != 0) {
+        root.set("synchronous", promise_to_json(state.nodes.promise));
+    }
     return root.dump(JsonStyle::state_file) + "\n";
 }
 
@@ -347,6 +384,7 @@ Result<SavedState> read_state(const std::string &text) {
     JsonFields fields(*root);
     map_state(fields, state);
     read_history(root->member("history"), state.nodes);
+    state.nodes.promise = read_promise(root->member("synchronous"));
     return state;
 }
 
@@ -418,6 +456,17 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
     note(stored, shared);
 }
 
+bool StateFile::sync(const SharedState &shared) {
+    for (const std::string &path : {path_, path_.substr(0, path_.rfind('/') + 1)}) {
+        const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+        if (!failing_ && (!fd || fsync(fd.get()) != 0)) {
+            note(system_error("could not sync", path), shared);
+            written_.clear();
+        }
+    }
+    return !failing_;
+}
+
 void StateFile::note(const Status &stored, const SharedState &shared) {
     FixedText<64> error;
     if (!stored) {
@@ -487,7 +536,7 @@ void map_agreed_operation(JsonFields &fields, AgreedOperation &operation) {
     }
 }
 
-// The parts that are JSON objects. The other parts are "nodes", an array, and "history".
+// The parts that are JSON objects. The other parts are "nodes", an array, "history" and "synchronous".
 constexpr const char *kObjectParts[] = {"cluster", "operation", "schedules", "maintenance", "paused", "parameters"};
 
 void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
@@ -516,6 +565,9 @@ StateParts parts_of(ClusterState state) {
     }
     StateParts parts{{"nodes", nodes.dump(JsonStyle::canonical)}};
     parts["history"] = record_to_json(state.nodes.history).dump(JsonStyle::canonical);
+    if (state.nodes.promise.serial != 0) {
+        parts["synchronous"] = promise_to_json(state.nodes.promise).dump(JsonStyle::canonical);
+    }
     for (const char *name : kObjectParts) {
         JsonFields fields;
         map_part(fields, name, state);
@@ -546,6 +598,7 @@ Result<AgreedSnapshot> read_agreed(std::string_view text) {
         map_part(fields, name, agreed.state);
     }
     read_history(values.at("history.value"), agreed.state.nodes);
+    agreed.state.nodes.promise = read_promise(values.at("synchronous.value"));
     for (const Json &node : values.at("nodes.value").elements()) {
         JsonFields fields(node);
         map_agreed_node(fields, agreed.state.nodes.nodes.emplace_back());

@@ -52,6 +52,8 @@ class StateFile {
     SavedNodes restore(SharedState &shared, const Config &config) const;
     // Writes the file if the state has changed. Publishes a failure in SharedState::storage_error.
     void save(const NodeTable &nodes, const SharedState &shared);
+    // Waits until the last save() is on disk. Returns false if that or the save has failed.
+    bool sync(const SharedState &shared);
     // Writes the file again if the last write failed, or if the directory looks unwritable. Otherwise writes nothing.
     void check(const NodeTable &nodes, const SharedState &shared);
 
@@ -95,7 +97,7 @@ struct AgreedOperation {
 };
 
 struct ClusterState {
-    SavedNodes nodes; // stored in the parts `cluster`, `history` and `nodes`
+    SavedNodes nodes; // stored in the parts `cluster`, `history`, `nodes` and `synchronous`
     AgreedOperation operation;
     std::vector<Schedule> schedules;
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned

@@ -5,6 +5,7 @@
 #include "common/text.h"
 #include "config/discovery.h"
 #include "failover/commands.h"
+#include "failover/commit_holders.h"
 #include "failover/operation.h"
 #include "failover/successor.h"
 #include "main/nodes/cluster_report.h"
@@ -78,6 +79,14 @@ std::vector<NodeSnapshot> ClusterOperations::snapshots() const {
 bool ClusterOperations::is_taken_out(int node) const { return pgbalancer::is_taken_out(snapshots()[node].status); }
 
 std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
+
+std::string ClusterOperations::why_mode_is_refused(const Config &next) const {
+    if (parts_.config.synchronous_mode != SynchronousMode::off || next.synchronous_mode == SynchronousMode::off ||
+        commit_holders(shared_).needs_proof) {
+        return {};
+    }
+    return why_no_synchronous_mode(last_answers(shared_, next));
+}
 
 // ---- Starting an operation ----
 

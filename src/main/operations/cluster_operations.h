@@ -120,6 +120,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     StartResult cancel_outcome(uint64_t id) const override;
     // Returns why a reload must not remove this node now, or "" if it may.
     std::string why_needed(int node) const;
+    // Returns why a reload to `next` must not turn synchronous_mode on, or "" if it may, or does not.
+    std::string why_mode_is_refused(const Config &next) const;
 
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
     // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed

@@ -79,6 +79,7 @@ void ClusterOperations::apply_holds() {
             }
         }
     }
+    parts_.nodes.update_promise();
     if (reasons == 0) {
         record_hold_time();
     }

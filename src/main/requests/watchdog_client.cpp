@@ -262,6 +262,7 @@ void WatchdogClient::adopt_all(bool leads) {
 
 // An established leader adopts only the decisions that must be agreed before they take effect.
 void WatchdogClient::adopt_decisions() {
+    parts_.nodes.note_agreed(agreed_.state.nodes.promise);
     parts_.nodes.agree(index_of(agreed_.state.nodes.primary));
     find_missing_nodes(false);
     parts_.operations.on_agreed(agreed_operation());

@@ -3,6 +3,7 @@
 
 #include "common/json.h"
 #include "config.h"
+#include "failover/commit_holders.h"
 #include "failover/forecast.h"
 #include "pgclient/logins.h"
 #include "restapi/core/api_server.h"
@@ -101,6 +102,10 @@ class ClusterMetrics {
         }
         per_node("backend_queries", counter, "Statements sent to a node",
                  [](const NodeReport &node) { return node.totals.queries(); });
+        per_node("backend_synchronous", gauge, "1 if the node is a synchronous standby, else 0",
+                 [this](const NodeReport &node) {
+                     return !node.is_primary && is_reported_as_synchronous(shared_, node.index) ? 1 : 0;
+                 });
         // A node whose lag is unknown has no sample.
         text_.family("backend_replication_lag_bytes", gauge, "How far a node's replay is behind the primary");
         for (const NodeReport &node : nodes_) {

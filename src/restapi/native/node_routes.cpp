@@ -1,6 +1,7 @@
 // node_routes.cpp: shows and changes nodes, and lists the changes that are scheduled.
 #include "common/clock.h"
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "ipc/operation_hints.h"
@@ -79,6 +80,11 @@ std::span<const NodeField> node_fields() {
         {"replication_state", kText, [](Server, Node node) { return Json(node.position.replication_state.view()); }},
         {"replication_sync_state", kText,
          [](Server, Node node) { return Json(node.position.replication_sync_state.view()); }},
+        {"synchronous", R"({"type": "boolean",
+            "description": "Whether commits wait for this standby. With synchronous_mode, it has every commit"})",
+         [](Server api, Node node) {
+             return Json(!node.is_primary && is_reported_as_synchronous(api.shared(), node.index));
+         }},
         {"last_status_change", kTime,
          [](Server, Node node) { return Json(utc_text(node.snapshot.last_status_change_us)); }},
         {"last_health_check", kTime, [](Server, Node node) { return Json(utc_text(node.seen.last_check_us)); }},

@@ -64,6 +64,12 @@ constexpr MappedKey kMappedKeys[] = {
      [](const Config &config) { return static_cast<uint64_t>(config.startup_grace / std::chrono::seconds(1)); },
      [](uint64_t value) { return value; },
      "s"},
+    {{"synchronous_node_count", "synchronous_node_count"},
+     "synchronous_node_count",
+     [](std::string_view text) { return parse_number<uint64_t>(text); },
+     [](const Config &config) { return static_cast<uint64_t>(config.synchronous_node_count); },
+     [](uint64_t value) { return std::max<uint64_t>(value, 1); },
+     ""},
 };
 
 bool is_default(const MappedKey &mapped, const Config &config) {
@@ -73,6 +79,63 @@ bool is_default(const MappedKey &mapped, const Config &config) {
 Json member_of(const Json &document, const MappedKey &mapped) {
     const Json value = document.member(mapped.keys[0]);
     return !value.is_missing() ? value : document.member(mapped.keys[1]);
+}
+
+// ---- The keys that are true or false ----
+
+constexpr const char *kModeKey = "synchronous_mode";
+constexpr const char *kStrictKey = "synchronous_mode_strict";
+constexpr const char *kSlotsKey = "postgresql.use_slots";
+
+// Returns nullopt if the value is invalid. A missing value is false. Patroni's mode "quorum" counts as true.
+std::optional<bool> flag_in(const Json &document, std::string_view key) {
+    const Json value = document.at(key);
+    const std::string word = value.string() ? lower_case(*value.string()) : value.dump();
+    if (word == "true" || word == "on" || word == "yes" || word == "1" || (word == "quorum" && key == kModeKey)) {
+        return true;
+    }
+    return value.is_null() || word == "false" || word == "off" || word == "no" || word == "0" ? std::optional(false)
+                                                                                              : std::nullopt;
+}
+
+// Returns the patch that makes these keys show the values in force. While the mode is off, kStrictKey is only stored.
+Json flags_in_force(const Json &document, const Config &config) {
+    const auto shown = [](bool on) { return on ? Json(true) : Json(); };
+    const bool is_on = config.synchronous_mode != SynchronousMode::off;
+    const bool is_strict = config.synchronous_mode == SynchronousMode::strict;
+    Json patch = Json::object();
+    if (flag_in(document, kModeKey) != is_on) {
+        patch.set(kModeKey, shown(is_on));
+    }
+    if (const auto strict = flag_in(document, kStrictKey); !strict || (is_on && *strict != is_strict)) {
+        patch.set(kStrictKey, shown(is_strict));
+    }
+    if (flag_in(document, kSlotsKey) != config.use_slots) {
+        patch.set("postgresql", Json::object({{"use_slots", shown(config.use_slots)}}));
+    }
+    return patch;
+}
+
+// Returns the configuration lines for these keys. Without its key, a parameter gets the configuration file's value.
+Result<std::string> flag_changes(const Json &document, const Config &config) {
+    for (const char *key : {kModeKey, kStrictKey, kSlotsKey}) {
+        if (!flag_in(document, key).has_value()) {
+            return make_error("{} has an invalid value", key);
+        }
+    }
+    const auto line = [&](const char *key, const char *parameter, const char *if_true) {
+        const std::string value = flag_in(document, key) == true ? if_true : "off";
+        return *configuration_line(parameter, document.at(key).is_null() ? std::nullopt : std::optional(value));
+    };
+    const Json differing = flags_in_force(document, config);
+    std::string lines;
+    if (!differing.member(kModeKey).is_missing() || !differing.member(kStrictKey).is_missing()) {
+        lines += line(kModeKey, "synchronous_mode", flag_in(document, kStrictKey) == true ? "strict" : "on");
+    }
+    if (!differing.at(kSlotsKey).is_missing()) {
+        lines += line(kSlotsKey, "use_slots", "on");
+    }
+    return lines;
 }
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
@@ -170,6 +233,24 @@ Status save_dynamic_config(const Config &config, const Json &document) {
     return replace_file(path_of(config), text, 0600);
 }
 
+void log_keys_not_in_force(const Config &config) {
+    const auto stored = load_dynamic_config(config);
+    if (!stored) {
+        return;
+    }
+    const Json in_force = with_values_in_force(*stored, config, false);
+    for (const char *key : {kModeKey, kStrictKey, "synchronous_node_count", kSlotsKey}) {
+        const Json value = stored->at(key);
+        const bool is_idle = std::string_view(key) == kStrictKey && flag_in(*stored, key) == true &&
+                             flag_in(*stored, kModeKey) == true && config.synchronous_mode == SynchronousMode::off;
+        if (!value.is_null() && (is_idle || value.dump() != in_force.at(key).dump())) {
+            log_at(LogLevel::warning,
+                   "{} = {} is stored in Patroni's /config, but is not in force; to apply it, send it again", key,
+                   value.dump());
+        }
+    }
+}
+
 Json patched(const Json &document, const Json &patch) {
     Json result = Json::object().merge(document); // a shallow copy is safe: members are replaced, never modified
     for (const char *name : patch.names()) {
@@ -187,7 +268,7 @@ Json patched(const Json &document, const Json &patch) {
 }
 
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance) {
-    Json result = Json::object().merge(document);
+    Json result = patched(document, flags_in_force(document, config));
     for (const MappedKey &mapped : kMappedKeys) {
         const auto wanted = number_in(member_of(document, mapped), mapped.parse);
         if (wanted && mapped.to_parameter(*wanted) == mapped.in_force(config)) {
@@ -214,7 +295,11 @@ Json with_masks(const Json &document, Viewer viewer) { return masked_value(docum
 Json without_masks(const Json &document, const Json &stored) { return unmasked_value(document, stored); }
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
-    DynamicChanges changes;
+    const auto flags = flag_changes(document, config);
+    if (!flags) {
+        return flags.error();
+    }
+    DynamicChanges changes{.lines = *flags, .maintenance = std::nullopt};
     for (const MappedKey &mapped : kMappedKeys) {
         const Json value = member_of(document, mapped);
         const auto number = number_in(value, mapped.parse);

@@ -18,6 +18,8 @@ namespace pgbalancer {
 // Returns the stored document. If there is none yet, returns the defaults that scripts for Patroni expect.
 Result<Json> load_dynamic_config(const Config &config);
 Status save_dynamic_config(const Config &config, const Json &document);
+// Earlier releases only stored the keys for synchronous replication and slots. An update does not apply them.
+void log_keys_not_in_force(const Config &config);
 
 // ---- Pure ----
 

@@ -3,7 +3,7 @@
 #include "common/text.h"
 #include "config.h"
 #include "config/value_text.h"
-#include "failover/synchronous_standby.h"
+#include "failover/commit_holders.h"
 #include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
@@ -14,9 +14,11 @@ namespace pgbalancer {
 
 namespace {
 
-// Uses the primary's sync_state, which only privileged users see. Without it, falls back on is_synchronous().
+// Uses the primary's sync_state, which only privileged users see. Without it, and with synchronous_mode, uses
+// commit_holders().
 SyncRole sync_role(const SharedState &shared, const ClusterMember &member) {
-    const std::string_view state = member.position.replication_sync_state.view();
+    const std::string_view state =
+        commit_holders(shared).needs_proof ? "" : member.position.replication_sync_state.view();
     if (state == "sync" || (state.empty() && is_reported_as_synchronous(shared, member.index))) {
         return SyncRole::sync;
     }

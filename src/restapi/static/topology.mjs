@@ -26,7 +26,8 @@ class NodeBox {
     const off = UNUSED.has(node.status)
     setText(this.#heading, address(node))
     const refused = node.is_primary && node.takes_writes === false
-    setText(this.#role, `${node.former_primary ? 'Former primary' : (ROLES[node.role] ?? 'Role not known')}${refused ? ', gets no writes from this pgbalancer' : ''}`)
+    const role = node.synchronous ? 'Synchronous standby' : (ROLES[node.role] ?? 'Role not known')
+    setText(this.#role, `${node.former_primary ? 'Former primary' : role}${refused ? ', gets no writes from this pgbalancer' : ''}`)
     setText(this.#state, node.status)
     setAttribute(this.#button, 'aria-label', `Manage ${address(node)}`)
     setAttribute(this.root, 'data-status', node.status)

@@ -43,6 +43,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("address", heartbeat.address);
     each("unfit", heartbeat.unfit);
     each("no_disk", heartbeat.no_disk);
+    each("knows_synchronous_mode", heartbeat.knows_synchronous_mode);
     each("leaving", heartbeat.leaving);
     each("founder", heartbeat.founder);
     each("lost_0", heartbeat.lost[0]);

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "failover/commit_holders.h"
 #include "unit/test.h"
 
 using namespace pgbalancer;
@@ -725,7 +726,7 @@ TEST(the_synchronous_standbys_are_unknown_at_the_start_unless_replication_is_asy
         Fixture f;
         f.see(1, c.second);
         f.see(0, c.first);
-        if (f.shared.synchronous_unknown() != c.unknown) {
+        if (commit_holders(f.shared).is_unknown != c.unknown) {
             fail_msg("%s", c.what);
         }
     }
@@ -735,7 +736,7 @@ TEST(unknown_synchronous_standbys_are_saved_and_agreed_until_the_primary_is_samp
     Fixture f;
     f.begin().see(0, kSynchronousPrimary);
     const SavedNodes unsampled = f.table.saved_nodes();
-    f.shared.note_synchronous_unknown(false); // as the health process does
+    f.shared.synchronous().sampled.write({.sampled = f.shared.synchronous().stamp()}); // as the health process does
     f.see(0, kGone);
     f.see(0, kSynchronousPrimary);
     const SavedNodes sampled = f.table.saved_nodes();
@@ -746,7 +747,7 @@ TEST(unknown_synchronous_standbys_are_saved_and_agreed_until_the_primary_is_samp
     Fixture peer;
     (void)peer.table.adopt(unsampled);
     assert_true(unsampled.synchronous_unknown && !sampled.synchronous_unknown);
-    assert_true(restarted.shared.synchronous_unknown() && peer.shared.synchronous_unknown());
+    assert_true(commit_holders(restarted.shared).is_unknown && commit_holders(peer.shared).is_unknown);
 }
 
 TEST(the_saved_state_applies_after_a_restart) {
@@ -756,13 +757,13 @@ TEST(the_saved_state_applies_after_a_restart) {
     (void)before.table.detach(1, 0s, true);
     (void)before.table.set_weight(0, 4, former);
     before.see(0, {.timeline = 3});
-    before.shared.note_synchronous(1, true);
-    before.shared.note_num_sync(2);
+    before.shared.synchronous().sampled.write(
+        {.nodes = 0b10, .num_sync = 2, .sampled = before.shared.synchronous().stamp()});
     const SavedNodes saved = before.table.saved_nodes();
 
     Fixture after(two_nodes(), saved);
-    const bool waited_for = after.shared.is_synchronous(1) && !after.shared.is_synchronous(0);
-    const uint32_t num_sync = after.shared.num_sync();
+    const bool waited_for = commit_holders(after.shared).nodes[1] && !commit_holders(after.shared).nodes[0];
+    const uint32_t num_sync = commit_holders(after.shared).num_sync;
     const NodeStatus at_once = after.status(1);
     const double weight = after.snapshot(0).weight;
     after.see(0, {.timeline = 2});
@@ -775,7 +776,7 @@ TEST(the_saved_state_applies_after_a_restart) {
     Config moved = two_nodes();
     moved.backends[1].port++;
     Fixture elsewhere(moved, saved);
-    const bool another_waited_for = elsewhere.shared.is_synchronous(1);
+    const bool another_waited_for = commit_holders(elsewhere.shared).nodes[1];
     assert_true(at_once == NodeStatus::detached && weight == 4);
     assert_true(waited_for && num_sync == 2 && !another_waited_for);
     assert_int_equal(older, -1);

@@ -194,6 +194,7 @@ PeerHeartbeat full_heartbeat() {
             .address = true,
             .unfit = true,
             .no_disk = true,
+            .knows_synchronous_mode = true,
             .leaving = true,
             .founder = 2,
             .lost = {1, uint64_t{1} << 63},

@@ -1,0 +1,245 @@
+#include "failover/synchronous_policy.h"
+
+#include "common/text.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <fmt/format.h>
+#include <tuple>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr int64_t kStallUs = 3'000'000;   // a listed standby that confirms nothing for this long is released
+constexpr int64_t kCatchUpUs = 1'000'000; // a standby is listed only if it receives new WAL within this time
+constexpr int64_t kReloadUs = 2'000'000;  // a list that is not loaded after this time is set again
+constexpr int64_t kSignalUs = 50'000;     // time for a sleeping server process to take up a reload
+constexpr size_t kMaxNameBytes = 63;
+
+bool can_be_listed(const StandbyFacts &standby) {
+    const std::string &name = standby.name;
+    return !standby.nosync && !name.empty() && name.size() <= kMaxNameBytes && name != "*" &&
+           name.find('"') == std::string::npos;
+}
+
+// Returns true if every WAL sender has loaded the list. A sender releases commits by the list that it has loaded.
+bool have_senders_loaded(const PrimarySample &sample, const SynchronousNames &list) {
+    return std::ranges::all_of(sample.senders, [&](const PrimarySample::Sender &sender) {
+        const auto found = std::ranges::find_if(
+            list.names, [&](const std::string &name) { return equals_ignoring_case(name, sender.name); });
+        const auto place = found == list.names.end() ? 0 : found - list.names.begin() + 1;
+        return sender.priority == place || (sender.priority == 0 && !sender.streams);
+    });
+}
+
+} // namespace
+
+SynchronousStep SynchronousPolicy::next(const Input &input) {
+    const PrimarySample &sample = input.sample;
+    findings_ = {};
+    if (input.mode == SynchronousMode::off) {
+        return turn_off(input);
+    }
+    for (const StandbyFacts &standby : input.standbys) {
+        observe(input, standby);
+    }
+    const std::string stored(input.stored.list.view());
+    const bool is_loaded = sample.list == stored && sample.in_files == stored;
+    const bool may_change = sample.obstacle.empty();
+    const std::string wanted = may_change ? wanted_list(input) : stored;
+    if (may_change) {
+        find_releasable(input, wanted);
+    } else {
+        findings_.problem = "synchronous_mode cannot work: " + sample.obstacle;
+    }
+    if (!is_loaded && (was_loaded_ || input.stored.holders.any())) {
+        findings_.foreign_list = sample.list != stored ? sample.list : sample.in_files;
+    }
+    if (wanted != stored || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
+        return announce(wanted);
+    }
+    if (!is_loaded) {
+        return may_change ? set_list(input) : SynchronousStep{};
+    }
+    was_loaded_ = true;
+    SynchronousPromise promise = input.stored;
+    promise.holders = prove(input);
+    return {.kind = promise == input.stored ? SynchronousStep::wait : SynchronousStep::record, .promise = promise};
+}
+
+// ---- Choosing the standbys ----
+
+void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby) {
+    const PrimarySample &sample = input.sample;
+    const int64_t now_us = sample.time_us;
+    const Progress first{.worked_us = now_us, .goal_lsn = sample.flushed_lsn, .goal_us = now_us};
+    Progress &progress = progress_.try_emplace(standby.node, first).first->second;
+    const auto has_name = [&](const auto &other) { return equals_ignoring_case(other.name, standby.name); };
+    const auto sender = std::ranges::find_if(sample.senders, has_name);
+    const bool is_connected = sender != sample.senders.end();
+    const bool has_twin = std::ranges::count_if(sample.senders, has_name) > 1;
+    if (has_twin && standby.is_up && !standby.nosync) {
+        findings_.problem =
+            fmt::format("node {} cannot be a synchronous standby: several WAL receivers are called \"{}\"", standby.id,
+                        standby.name);
+    }
+    // A receiver that connects while the node does not answer may be a copy of that server.
+    const bool is_new = is_connected && std::exchange(progress.pid, sender->pid) != sender->pid;
+    progress.is_doubtful = has_twin || std::ranges::count_if(input.standbys, has_name) > 1 ||
+                           (standby.is_lost && (is_new || progress.is_doubtful));
+    // A diverged standby streams for a moment at each attempt, and may report more WAL than the primary has.
+    progress.streams =
+        is_connected && sender->streams && sender->flushed_lsn != 0 && sender->flushed_lsn <= sample.flushed_lsn;
+    const uint64_t before = std::exchange(progress.flushed_lsn, progress.streams ? sender->flushed_lsn : 0);
+    const bool has_reached_goal = progress.streams && progress.flushed_lsn >= progress.goal_lsn;
+    if (has_reached_goal || progress.flushed_lsn > before) {
+        progress.worked_us = now_us;
+    }
+    progress.keeps_up =
+        has_reached_goal && (now_us - progress.goal_us <= kCatchUpUs || progress.flushed_lsn == sample.flushed_lsn);
+    if (has_reached_goal || !progress.streams) {
+        progress.goal_lsn = sample.flushed_lsn;
+        progress.goal_us = now_us;
+    }
+}
+
+// Returns the names of the best standbys. A listed standby keeps its place while it works, because each change leaves
+// a moment without a failover.
+std::vector<std::string> SynchronousPolicy::choose(const Input &input) const {
+    const SynchronousNames listed = parse_synchronous_names(input.stored.list.view());
+    const SynchronousNames loaded = parse_synchronous_names(input.sample.list);
+    std::vector<const StandbyFacts *> fit;
+    std::vector<const StandbyFacts *> streaming;
+    for (const StandbyFacts &standby : input.standbys) {
+        const Progress &progress = progress_.at(standby.node);
+        if (!can_be_listed(standby) || input.sample.time_us - progress.worked_us >= kStallUs) {
+            continue;
+        }
+        const bool works = listed.lists(standby.name)
+                               ? progress.streams || !standby.is_lost // a standby that answers may soon connect again
+                               : progress.streams && standby.is_up && (progress.keeps_up || loaded.lists(standby.name));
+        if (works && !standby.is_leaving && !progress.is_doubtful) {
+            fit.push_back(&standby);
+        } else if (progress.streams) {
+            streaming.push_back(&standby);
+        }
+    }
+    // In strict mode, any standby that streams is better than commits that wait.
+    const bool is_last_resort = fit.empty() && input.mode == SynchronousMode::strict;
+    std::vector<const StandbyFacts *> &best = is_last_resort ? streaming : fit;
+    std::ranges::sort(best, {}, [&](const StandbyFacts *standby) {
+        const Progress &progress = progress_.at(standby->node);
+        return std::tuple(!progress.streams, standby->is_leaving, standby->nofailover, !standby->is_up,
+                          !listed.lists(standby->name), UINT64_MAX - progress.flushed_lsn, standby->id);
+    });
+    best.resize(std::min<size_t>(best.size(), is_last_resort ? 1 : input.count));
+    std::vector<std::string> names;
+    std::ranges::transform(best, std::back_inserter(names), &StandbyFacts::name);
+    return names;
+}
+
+std::string SynchronousPolicy::wanted_list(const Input &input) const {
+    const std::string_view stored = input.stored.list.view();
+    const SynchronousNames listed = parse_synchronous_names(stored);
+    std::vector<std::string> names = choose(input);
+    if (names.empty() && input.mode == SynchronousMode::strict) {
+        // The lost standbys stay listed. They keep every commit, and can be promoted when they return.
+        const bool lists_nosync = std::ranges::any_of(
+            input.standbys, [&](const StandbyFacts &standby) { return standby.nosync && listed.lists(standby.name); });
+        return std::string(stored.empty() || lists_nosync ? kAwaitNoStandby : stored);
+    }
+    const auto is_new = [&](const std::string &name) { return !listed.lists(name); };
+    if (names.size() == listed.names.size() && std::ranges::none_of(names, is_new)) {
+        return std::string(stored);
+    }
+    // The others keep their order behind the new names. So their priorities show when they have loaded a longer list.
+    const SynchronousNames chosen{.names = names};
+    std::erase_if(names, std::not_fn(is_new));
+    std::ranges::copy_if(listed.names, std::back_inserter(names),
+                         [&](const std::string &name) { return chosen.lists(name); });
+    return names.empty() ? "" : fmt::format("FIRST {} (\"{}\")", names.size(), fmt::join(names, "\", \""));
+}
+
+void SynchronousPolicy::find_releasable(const Input &input, const std::string &wanted) {
+    const SynchronousNames coming = parse_synchronous_names(wanted);
+    const SynchronousNames loaded = parse_synchronous_names(input.sample.list);
+    for (const StandbyFacts &standby : input.standbys) {
+        findings_.releasable[standby.node] =
+            coming.lists(standby.name) ? !standby.is_leaving : loaded.lists(standby.name);
+    }
+}
+
+// ---- The three steps ----
+
+SynchronousStep SynchronousPolicy::announce(const std::string &list) {
+    set_us_.reset();
+    was_loaded_ = was_reset_ = is_overdue_ = false;
+    in_force_us_.reset();
+    barrier_lsn_ = 0;
+    findings_.is_changing = true;
+    SynchronousStep step{.kind = SynchronousStep::record, .promise = {.is_managed = true}};
+    step.promise.list.set(list);
+    return step;
+}
+
+SynchronousStep SynchronousPolicy::set_list(const Input &input) {
+    const bool waits = set_us_ && input.sample.time_us - *set_us_ < kReloadUs;
+    is_overdue_ = is_overdue_ || (set_us_ && !waits);
+    findings_.is_changing = !is_overdue_;
+    if (is_overdue_) {
+        findings_.problem = "the primary does not load the new synchronous_standby_names; see that server's log";
+        findings_.releasable.reset();
+    }
+    if (waits) {
+        return {};
+    }
+    set_us_ = input.sample.time_us;
+    return {.kind = SynchronousStep::set, .promise = input.stored};
+}
+
+// Returns the standbys that have every acknowledged commit. The session has loaded the stored list.
+NodeSet SynchronousPolicy::prove(const Input &input) {
+    const PrimarySample &sample = input.sample;
+    const SynchronousNames listed = parse_synchronous_names(sample.list);
+    const bool has_doubt = std::ranges::any_of(input.standbys, [&](const StandbyFacts &standby) {
+        return listed.lists(standby.name) && progress_.at(standby.node).is_doubtful;
+    });
+    if (has_doubt || sample.has_rivals || !sample.obstacle.empty() || !have_senders_loaded(sample, listed)) {
+        in_force_us_.reset();
+        barrier_lsn_ = 0;
+        // Two receivers with one name can fill two places, so no listed standby is sure to confirm a commit.
+        return has_doubt ? NodeSet() : input.stored.holders;
+    }
+    if (barrier_lsn_ == 0 && sample.checkpointer_is_current) {
+        in_force_us_ = in_force_us_.value_or(sample.time_us);
+        barrier_lsn_ = sample.time_us - *in_force_us_ >= kSignalUs ? sample.flushed_lsn : 0;
+        findings_.is_changing = true;
+    }
+    NodeSet holders = input.stored.holders;
+    for (const StandbyFacts &standby : input.standbys) {
+        if (barrier_lsn_ != 0 && listed.lists(standby.name) && standby.is_up &&
+            progress_.at(standby.node).flushed_lsn >= barrier_lsn_) {
+            holders.set(standby.node);
+        }
+    }
+    return holders;
+}
+
+SynchronousStep SynchronousPolicy::turn_off(const Input &input) {
+    if (!input.is_own || input.stored != SynchronousPromise{.is_managed = true}) {
+        return announce("");
+    }
+    findings_.is_changing = true;
+    was_loaded_ = false;
+    if (!input.sample.obstacle.empty()) {
+        findings_.problem = "synchronous_standby_names was not reset: " + input.sample.obstacle;
+    } else if (input.sample.has_rivals) {
+        return {};
+    } else if (!std::exchange(was_reset_, true)) {
+        return {.kind = SynchronousStep::reset};
+    }
+    return {.kind = SynchronousStep::record};
+}
+
+} // namespace pgbalancer

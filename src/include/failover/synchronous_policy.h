@@ -1,0 +1,158 @@
+// synchronous_policy.h: synchronous_mode. Decides which standbys the primary waits for, and in which order that
+// changes. SynchronousPolicy is pure. SynchronousKeeper connects it to shared memory, and does no I/O either.
+//
+// The list is always FIRST n with exactly n names, so each listed standby confirms every commit. A change has three
+// steps, and pgbalancer may crash after any of them:
+//
+// 1. Store a record with the new list and no holders. No standby can be promoted automatically from then on.
+// 2. Set the list at the primary, in a session that was opened before step 1.
+// 3. Store the holders, once the list is in force and they have all WAL that was flushed until then.
+//
+// Each sample ends the sessions of other keepers, and step 3 waits until none is left. So the late statement of a
+// crashed process or a deposed leader cannot arrive after step 3, whatever the clocks say.
+#pragma once
+
+#include "config/config.h"
+#include "shm/shared_state.h"
+
+#include <map>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// A list with which no commit completes. A standby gets it before its promotion, in place of whatever it has inherited.
+inline constexpr std::string_view kAwaitNoStandby = "pgbalancer_awaits_a_standby";
+
+// One answer of the primary, in the keeper's session.
+struct PrimarySample {
+    struct Sender { // a row of pg_stat_replication
+        int pid = 0;
+        std::string name = {};
+        bool streams = false;
+        int priority = 0;         // its place in the list that this WAL sender has loaded, from 1; 0 = not listed
+        uint64_t flushed_lsn = 0; // 0 = not known
+    };
+    int64_t time_us = 0;       // monotonic
+    std::string list = {};     // synchronous_standby_names, as this session has loaded it
+    std::string in_files = {}; // the value that a reload or a restart would load
+    // Commits begin to wait only when the checkpointer has loaded a list, which a checkpoint can delay. True if the
+    // checkpointer is at a point where it loads the configuration, or if a commit is seen to wait.
+    bool checkpointer_is_current = false;
+    bool has_rivals = false; // sessions of other keepers existed, and were told to end
+    std::vector<Sender> senders = {};
+    uint64_t flushed_lsn = 0;  // read after the senders
+    std::string obstacle = {}; // why the list cannot be set at this server; empty if it can
+};
+
+// A node other than the primary.
+struct StandbyFacts {
+    int node = -1; // index in the node table
+    int id = 0;
+    std::string name = {};   // the application_name under which it streams
+    bool is_up = true;       // it answers as a standby on the primary's history, and receives WAL
+    bool is_lost = false;    // it has not answered its last health check
+    bool is_leaving = false; // it is drained, detached or about to be restarted
+    bool nosync = false;
+    bool nofailover = false; // by its tag or by its flag
+};
+
+struct SynchronousStep {
+    enum Kind : uint8_t {
+        wait,
+        record, // have the supervisor store `promise`
+        set,    // ALTER SYSTEM SET synchronous_standby_names to `promise.list` at the primary, and reload it
+        reset,  // ALTER SYSTEM RESET and reload, at the primary and then at each standby that answers
+    };
+    Kind kind = wait;
+    SynchronousPromise promise = {};
+};
+
+// One object serves one session at one primary. The session must end if a step fails.
+class SynchronousPolicy {
+  public:
+    struct Input {
+        SynchronousMode mode;
+        int count; // synchronous_node_count
+        const SynchronousPromise &stored;
+        bool is_own; // `stored` is the result of this object's last `record` step
+        std::span<const StandbyFacts> standbys;
+        const PrimarySample &sample; // taken after `stored` was stored
+    };
+    SynchronousStep next(const Input &input);
+
+    // What the last call of next() has found.
+    struct Findings {
+        NodeSet releasable = {}; // see SynchronousStatus
+        bool is_changing = false;
+        std::optional<std::string> foreign_list = {}; // a list that pgbalancer has not set
+        std::string problem = {};
+    };
+    const Findings &findings() const { return findings_; }
+
+  private:
+    struct Progress {
+        int pid = 0; // of its last WAL sender
+        bool streams = false;
+        bool is_doubtful = false; // another server may confirm commits under its name
+        bool keeps_up = false;
+        uint64_t flushed_lsn = 0;
+        int64_t worked_us = 0; // when it last advanced, or had all WAL
+        uint64_t goal_lsn = 0; // the primary's position at `goal_us`
+        int64_t goal_us = 0;
+    };
+
+    void observe(const Input &input, const StandbyFacts &standby);
+    std::vector<std::string> choose(const Input &input) const;
+    std::string wanted_list(const Input &input) const;
+    NodeSet prove(const Input &input);
+    void find_releasable(const Input &input, const std::string &wanted);
+    SynchronousStep announce(const std::string &list);
+    SynchronousStep set_list(const Input &input);
+    SynchronousStep turn_off(const Input &input);
+
+    std::map<int, Progress> progress_; // by node index
+    Findings findings_;
+    std::optional<int64_t> set_us_; // when the stored list was set
+    bool is_overdue_ = false;       // the server has not loaded that list in time
+    bool was_reset_ = false;
+    bool was_loaded_ = false;            // the stored list has been seen at the server
+    std::optional<int64_t> in_force_us_; // when that list was first seen to be in force
+    uint64_t barrier_lsn_ = 0;           // later commits have waited for that list; 0 = not known yet
+};
+
+// The caller keeps one session at server(), and repeats: begin_sample(), ask the server, take(), carry out the step.
+class SynchronousKeeper {
+  public:
+    // Both must outlive the keeper. `config` is the current configuration, also after a reload.
+    SynchronousKeeper(SharedState &shared, const Config &config) : shared_(shared), config_(config) {}
+
+    // Returns the index of the node at which the session must be, or -1 if there must be none.
+    int server();
+    // Call this whenever the session has ended, or could not be opened. `error` is for the operator.
+    void end_session(std::string_view error = {});
+    // Returns true if a sample is due. Call it every few milliseconds while the session is open and idle.
+    bool begin_sample(int64_t now_us);
+    // After a `record` step, which is already published, the caller only sends ControlType::sync_report.
+    SynchronousStep take(const PrimarySample &sample);
+
+  private:
+    std::vector<StandbyFacts> standbys(const SynchronousRecord &record) const;
+    void report(int64_t now_us);
+
+    SharedState &shared_;
+    const Config &config_;
+    SynchronousPolicy policy_;
+    SynchronousStatus status_;
+    uint64_t proposal_ = 0;         // number of this session's last proposal
+    uint64_t revision_ = 0;         // of the record, when the last sample began
+    uint64_t decided_revision_ = 0; // likewise, when the policy last ran
+    int server_ = -1;
+    uint64_t nodes_generation_ = 0;
+    int64_t sampled_us_ = 0;
+};
+
+} // namespace pgbalancer
