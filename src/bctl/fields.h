@@ -57,8 +57,8 @@ inline constexpr Field kNodeListFields[] = {
     {"BEHIND", "replication_delay", Kind::bytes},
     {"REPLICATION", "replication_state"},
     {"TAKES WRITES", "takes_writes", Kind::yes_no},
-    {"SYNC", "synchronous", Kind::yes_no},
     {"REMARK", "remark"},
+    {"SYNC", "synchronous", Kind::yes_no},
 };
 inline constexpr Field kNodeFields[] = {
     {"ID", "node_id", Kind::number},

@@ -1,4 +1,4 @@
-"""An ordinary site: three servers, a pgbalancer that `init` has set up, an application, and an administrator who follows the manual."""
+"""An ordinary site: two or three servers, a pgbalancer that `init` has set up, an application, and an administrator who follows the manual."""
 
 import contextlib
 import itertools
@@ -33,9 +33,9 @@ REPLICATION_PASSWORD = "copy"
 class Servers(MovingCluster):
     """They accept only TCP. Every role except `postgres` needs a password. The standbys have names, and a role for replication."""
 
-    def __init__(self, session: SessionDirectory, synchronous: bool, wal_keep_size: str):
+    def __init__(self, session: SessionDirectory, synchronous: bool, wal_keep_size: str, count: int = 3):
         names = f"ANY 1 ({', '.join(NAMES)})" if synchronous else ""
-        super().__init__(session, wal_keep_size=wal_keep_size, synchronous_standby_names=names, unix_socket_directories="")
+        super().__init__(session, count - 1, wal_keep_size=wal_keep_size, synchronous_standby_names=names, unix_socket_directories="")
 
     @staticmethod
     def _write_hba(server: PostgresServer) -> None:
@@ -176,9 +176,22 @@ def procedures() -> dict[str, list[str]]:
 
 
 class Site:
-    """`commands` lists what the administrator has asked of pgbalancer. `cleanup` stops the servers."""
+    """`commands` lists what the administrator has asked of pgbalancer. `cleanup` stops the servers.
 
-    def __init__(self, session: SessionDirectory, installation: Installation, synchronous: bool, cleanup: contextlib.ExitStack):
+    With `managed`, pgbalancer sets synchronous_standby_names. Otherwise a `synchronous` site has a fixed list.
+    """
+
+    def __init__(
+        self,
+        session: SessionDirectory,
+        installation: Installation,
+        synchronous: bool,
+        cleanup: contextlib.ExitStack,
+        managed: bool = False,
+        count: int = 3,
+    ):
+        self.managed = managed
+        self.count = count
         self.installation = installation
         self.synchronous = synchronous
         self.work_dir = installation.directory / "state"
@@ -197,7 +210,7 @@ class Site:
         self.configure(work_dir=self.work_dir, pid_file_name=self.work_dir / "pid", ssl="on", ssl_cert=certificate, ssl_key=key)
 
     def make_servers(self, wal_keep_size: str) -> Servers:
-        servers = Servers(self._session, self.synchronous, wal_keep_size)
+        servers = Servers(self._session, self.synchronous and not self.managed, wal_keep_size, self.count)
         self._cleanup.callback(servers.stop)
         return servers
 
@@ -220,7 +233,8 @@ class Site:
     def init(self) -> str:
         """Runs `pgbalancer init`, and returns its report."""
         self.commands.append("pgbalancer init")
-        done = self.installation.init("postgresql://postgres@" + ",".join(f"{HOST}:{server.port}" for server in self.servers.nodes))
+        uri = "postgresql://postgres@" + ",".join(f"{HOST}:{server.port}" for server in self.servers.nodes)
+        done = self.installation.init(*["--synchronous"] * self.managed, uri)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
@@ -254,6 +268,8 @@ class Site:
         if new_servers:
             hosts["new1"] = new_servers.primary
         for command in procedures()[heading]:
+            if self.count == 2 and re.search(r"ssh db3|^bctl nodes \w+ 2$", command):
+                continue
             print(time.strftime("%T", time.gmtime()), command)
             if command.startswith("ssh "):
                 _, host, remote = command.split(" ", 2)

@@ -304,6 +304,9 @@ std::string lacks_synchronous_standby(const CheckedNode &subject) {
     if (std::ranges::any_of(subject.other_standbys(), holds)) {
         return {};
     }
+    if (!shared->storage_error().empty() && !shared->synchronous().record.read().is_stored) {
+        return "if commits wait for a synchronous standby, it cannot be released until the state is stored";
+    }
     return is_strict(subject)
                ? "commits wait for a synchronous standby\tstart or recover a standby, or set synchronous_mode = on"
                : "the primary has no synchronous standby, so no failover is possible\tstart, attach or recover a "

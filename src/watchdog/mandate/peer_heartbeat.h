@@ -175,8 +175,8 @@ class PeerTable {
 // that voter is cut off from the leader. Otherwise the peer counts as not seeing the primary.
 
 // A bit for each node number.
-using NodeSet = std::array<uint64_t, 2>;
-constexpr bool contains(const NodeSet &set, int node) {
+using NodeNumberSet = std::array<uint64_t, 2>;
+constexpr bool contains(const NodeNumberSet &set, int node) {
     return node >= 0 && node < 128 && (set[static_cast<size_t>(node) / 64] >> (node % 64) & 1) != 0;
 }
 
@@ -184,8 +184,8 @@ constexpr bool contains(const NodeSet &set, int node) {
 class NodeVotes {
   public:
     struct Found {
-        NodeSet lost{};
-        NodeSet known{}; // the nodes in the configuration
+        NodeNumberSet lost{};
+        NodeNumberSet known{}; // the nodes in the configuration
         bool sees_primary = false;
         bool operator==(const Found &) const = default;
     };

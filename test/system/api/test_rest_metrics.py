@@ -41,6 +41,7 @@ PROMISED = """
 up, version_info{version}, start_time_seconds, backend_up{node_id,hostname}, backend_refuses_logins{node_id,hostname}, backend_role{node_id,hostname,role},
 backend_is_duplicate{node_id,hostname},
 backend_weight{node_id,hostname}, backend_connections{node_id,hostname,state}, backend_queries_total{node_id,hostname},
+backend_synchronous{node_id,hostname},
 backend_replication_lag_bytes{node_id,hostname}, backend_replication_lag_seconds{node_id,hostname}, pool_connections{state},
 pool_hits_total, pool_misses_total, pool_waiting_clients, clients{state}, client_connections_total, queries_total{type},
 transactions_total{status}, query_duration_seconds_bucket{node_id,hostname,le}, query_duration_seconds_sum{node_id,hostname},
@@ -232,7 +233,7 @@ MOVED_ELSEWHERE = {
     'failover_total{reason="failover"}', 'failover_total{reason="switchover"}', 'retries_total{reason="standby"}',
     'backend_role{role="standby"}', "backend_replication_lag_bytes", "backend_replication_lag_seconds", "watchdog_state",
     "watchdog_quorum", "watchdog_term", "watchdog_virtual_ip", "backend_refuses_logins", "failover_ready", "maintenance",
-    "backend_is_duplicate",
+    "backend_is_duplicate", "backend_synchronous",
     "tls_clients", 'tls_handshakes_total{result="success"}', 'tls_handshakes_total{result="failure"}',
     "clients_logging_in", "login_failures_total", "login_refusals_total",
 }  # fmt: skip

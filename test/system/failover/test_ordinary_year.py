@@ -20,12 +20,18 @@ from support.writers import ROLLED_BACK, UNKNOWN
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(900)]
 
 UPDATE_SECONDS = 8  # above failover_confirm_time, and below shutdown_grace
+SITES = {
+    "asynchronous": {"synchronous": False},
+    "synchronous": {"synchronous": True},
+    "managed_pair": {"synchronous": True, "managed": True, "count": 2},
+    "managed_three": {"synchronous": True, "managed": True},
+}
 
 
-@pytest.fixture(params=["asynchronous", "synchronous"])
+@pytest.fixture(params=SITES)
 def site(request, session_directory, installation):
     with contextlib.ExitStack() as cleanup:
-        made = Site(session_directory, installation, request.param == "synchronous", cleanup)
+        made = Site(session_directory, installation, cleanup=cleanup, **SITES[request.param])
         report = made.init()
         cleanup.callback(installation.run, "stop", "-m", "fast")  # before the servers stop, so that no failover begins
         advice = re.search(r"ALTER SYSTEM SET wal_keep_size = '\w+'", report)
@@ -39,11 +45,12 @@ def site(request, session_directory, installation):
 
 
 def is_whole(site: Site) -> bool:
-    """There is one primary, both standbys stream from it, and pgbalancer uses all three and is ready for a failover."""
+    """There is one primary, all standbys stream from it, and pgbalancer uses all servers and is ready for a failover."""
     roles = site.servers.roles()
-    assert sorted(roles) == ["primary", "standby", "standby"], roles
-    senders = site.primary.query("SELECT state, sync_state FROM pg_stat_replication")
-    assert senders == [("streaming", "quorum" if site.synchronous else "async")] * 2, senders
+    assert sorted(roles) == ["primary"] + ["standby"] * (site.count - 1), roles
+    senders = site.primary.query("SELECT state, sync_state FROM pg_stat_replication ORDER BY 2 DESC")
+    states = ["sync", "async"] if site.managed else ["quorum" if site.synchronous else "async"] * 2
+    assert senders == [("streaming", state) for state in states[: site.count - 1]], senders
     nodes = site.shell("bctl nodes")
     assert [line.split("\t")[3:5] for line in nodes.splitlines()] == [[role, "up"] for role in roles], nodes
     site.shell("bctl health")
@@ -92,7 +99,8 @@ def await_failover(site: Site) -> None:
 
 
 def work_by_the_manual(year: Year, site: Site) -> None:
-    for heading, restarts in ("Minor update", 3), ("Restart all servers", 3), ("Reboot a standby", 1), ("Reboot the primary", 1):
+    every = site.count
+    for heading, restarts in ("Minor update", every), ("Restart all servers", every), ("Reboot a standby", 1), ("Reboot the primary", 1):
         before = start_times(site)
         with year.event(heading):
             site.follow(heading)

@@ -19,6 +19,7 @@ from support.moving_cluster import ADMIN
 from support.paths import ROOT, pgbalancer_binary
 from support.peers import Peers
 from support.rest_client import RestClient
+from support.synchronous_mode import await_holders, listed
 from support.writers import SCHEMA, Writers
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(1800)]
@@ -151,5 +152,28 @@ def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(sess
         begin(pgbalancer_binary(), together=False)
         await_all_know(peers, agreed)
         assert not any("could not read the saved state" in balancer.log_text() for balancer in peers.balancers)
+    finally:
+        peers.stop()
+
+
+def test_synchronous_mode_is_refused_until_all_members_are_updated(session_directory, pair):
+    """The members keep the state files and watchdog directories of the earlier version."""
+    peers = Peers(session_directory, pair, program=earlier(FROM), **ADMIN)
+    try:
+        peers.start()
+        first = peers.balancers[0]
+        ctl(first, "weight", "1", "0.25")
+        weights = [row["lb_weight"] for row in first.show("POOL_NODES")]
+        for balancer in peers.balancers:
+            refused = first.command("ctl", "set", "synchronous_mode=on")
+            assert refused.returncode != 0 and "synchronous_mode" in refused.stderr and listed(pair.primary) == ""
+            balancer.stop()
+            balancer.program = pgbalancer_binary()
+            balancer.start()
+            await_members(peers)
+        ctl(first, "set", "synchronous_mode=on")
+        for balancer in peers.balancers:
+            await_holders(balancer, 1)
+            assert [row["lb_weight"] for row in balancer.show("POOL_NODES")] == weights
     finally:
         peers.stop()

@@ -432,3 +432,19 @@ TEST(a_standby_does_not_win_with_wal_from_a_restored_primary) {
     nodes[0].status = NodeStatus::down;
     assert_int_equal(decide_succession(nodes, kPlain).successor, 2);
 }
+
+TEST(with_synchronous_mode_a_successor_needs_the_wal_of_a_holder) {
+    SuccessionRules rules = kPlain;
+    rules.needs_proof = true;
+    rules.require_lag_below = 1;
+    const auto successor = [&](NodeFacts first) {
+        return decide_succession(std::vector{std::move(first), standby(2, kEnd - 100)}, rules).successor;
+    };
+    assert_int_equal(successor(standby(1, kEnd)), -1);
+    rules.num_sync = 1;
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 50))), 1);
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 200))), 2);
+    assert_int_equal(successor(silent(synchronous(standby(1, kEnd - 200)))), -1);
+    assert_int_equal(successor(but(silent(synchronous(standby(1, kEnd))), [](NodeFacts &f) { f.diverged = true; })),
+                     -1);
+}

@@ -6,6 +6,7 @@
 #include <cstring>
 #include <unistd.h>
 
+#include "common/json.h"
 #include "unit/test.h"
 
 using namespace pgbalancer;
@@ -289,4 +290,22 @@ TEST(node_numbers_are_restored_as_indexes) {
     assert_int_equal(schedules[0].node, 2);
     assert_int_equal(next, 302);
     assert_true(epoch >= 12);
+}
+
+TEST(the_promise_is_read_back_and_other_versions_promise_nothing) {
+    SavedState state;
+    const std::string earlier = write_state(state);
+    state.nodes.promise = {.serial = 3,
+                           .is_managed = true,
+                           .primary = "db1:5432",
+                           .timeline = 2,
+                           .list = "FIRST 1 (\"db2\")",
+                           .holders = {"db2:5432"}};
+    const Json later = *Json::parse(write_state(state));
+    later.member("synchronous").set("version", 2);
+    const SavedPromise of_later = read_state(later.dump())->nodes.promise;
+    assert_true(read_state(write_state(state))->nodes.promise == state.nodes.promise);
+    assert_true(!Json::parse(earlier)->member("synchronous").is_object() &&
+                read_state(earlier)->nodes.promise == SavedPromise{});
+    assert_true(of_later.is_managed && of_later.holders.empty());
 }
