@@ -1,5 +1,6 @@
-// Runs the supervisor's real decisions (instance.h) against model servers, while servers, pgbalancers and links fail at
-// random, and operators interfere. Each seed is one cluster, with one pgbalancer or three. These invariants must hold:
+// Runs the supervisor's real decisions (instance.h) and the real operations (operation_process.h) against model
+// servers, while servers, pgbalancers and links fail at random, and operators interfere. Each seed is one cluster, with
+// one pgbalancer or three. These invariants must hold:
 //
 // 1. auto_recovery never overwrites the last copy of a commit that was acknowledged under synchronous replication, or
 //    of a commit on a server that was promoted by hand. Only --force or a requested recovery gives such a commit up.
@@ -10,6 +11,8 @@
 // 6. Each pgbalancer learns the primary's WAL position from its peers, whatever their node numbers are.
 // 7. A restart with other node numbers does not change which server counts as the last primary.
 // 8. No failover begins by itself while the other two pgbalancers use the primary.
+// 9. With failover_require_stop, a primary that still streams to a standby is not replaced.
+// 10. When a failover promotes a standby, no other standby still streams from the unreachable primary.
 //
 // No policy can prevent the following, so the ledger (model_servers.h) allows it:
 // - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give up those
@@ -23,6 +26,7 @@
 #include "simulation/cluster/model_watchdog.h"
 
 #include <cstdlib>
+#include <deque>
 #include <sys/syscall.h>
 
 #include "unit/test.h"
@@ -46,6 +50,8 @@ struct Totals {
     int switchovers = 0;
     int overwrites = 0;
     int elections = 0;
+    int reloads = 0;
+    int interruptions = 0; // operations that lost their process or their supervisor
     int health_checks = 0; // how often health was asked while writes waited
     int healed_alone = 0;  // clusters that needed no request to take writes again
 };
@@ -66,6 +72,7 @@ enum class Trouble {
     request_cancel,
     request_force,
     fail_promotions,
+    reload,
     count
 };
 
@@ -86,6 +93,15 @@ class Scenario {
         restores_pgbalancer_ = has_peers() && seed % 32 >= 16;
         for (Machine &machine : machines_) {
             machine.network.misleads = has_peers() && seed % 8 == 0;
+            machine.network.passes_commands = seed % 3 == 0;
+            machine.file.failover_require_stop = seed % 5 < 2;
+            if (seed % 7 == 0) {
+                machine.network.check_timeout_us = 8 * kSecond; // longer than startup_grace
+            }
+            if (seed % 11 < 2) {
+                machine.file.demote_command.clear();
+                machine.file.switchover_via_sql = true;
+            }
         }
         troubles_ = {Trouble::crash_server};
         for (int kind = 0; kind < static_cast<int>(Trouble::count); kind++) {
@@ -97,8 +113,8 @@ class Scenario {
 
     // Returns the broken invariant, or "".
     std::string run() {
-        TRACE("{} servers, {} pgbalancers; commits wait for {} {}", servers_.count(), instances_.size(),
-              servers_.is_quorum ? "ANY" : "FIRST", servers_.num_sync);
+        TRACE("{} servers, {} pgbalancers; synchronous_standby_names = '{}'", servers_.count(), instances_.size(),
+              servers_.standby_names);
         run_until([this] { return commits_ >= 2; }, 10 * kSecond);
         if (has_old_backups_) {
             restore_standby_as_primary_fails();
@@ -107,6 +123,7 @@ class Scenario {
         run_until([] { return false; }, 30 * kSecond);
         is_troubled_ = false;
         heal();
+        totals_.overwrites += servers_.overwrites;
         totals_.commits += commits_;
         totals_.elections += watchdog_.elections();
         return servers_.violation;
@@ -133,24 +150,25 @@ class Scenario {
     // ---- The cluster ----
 
     static Servers make_servers(Chance &chance) {
-        const auto count = static_cast<int>(chance.one_of({2, 3, 3, 3, 3, 4}));
-        const auto num_sync = static_cast<int>(chance.one_of({0, 1, 1, 1, 1, count == 4 ? 2 : 1}));
-        return {chance, count, num_sync, chance.percent(50)};
+        const auto count = static_cast<int>(chance.one_of({2, 2, 3, 3, 3, 3, 4, 5}));
+        const auto num_sync = static_cast<int>(chance.one_of({0, 1, 1, 1, 1, count >= 4 ? 2 : 1}));
+        return {chance, count,
+                num_sync == 0 ? "" : fmt::format("{} {} (*)", chance.percent(50) ? "ANY" : "FIRST", num_sync)};
     }
 
     // A configuration that `differs` lacks the last server, or numbers the servers in reverse.
     Machine make_machine(int number, bool differs) {
         static const Config defaults = *load_config_text("backend_hostname0 = 'server'\n", "simulation.conf").config;
-        Machine machine{.config = defaults, .network = {.servers = servers_, .server_of = {}, .cut_off_until_us = {}}};
+        Machine machine{.file = defaults, .network = {.servers = servers_, .server_of = {}, .cut_off_until_us = {}}};
         const bool lacks_one = differs && servers_.count() > 2 && chance_.percent(50);
-        Config &config = machine.config;
+        machine.network.cut_off_until_us.resize(static_cast<size_t>(servers_.count()));
+        Config &config = machine.file;
+        config.backend_slots = 3 * static_cast<size_t>(servers_.count());
         config.backends.resize(static_cast<size_t>(servers_.count() - (lacks_one ? 1 : 0)), defaults.backends[0]);
         for (int id = 0; id < std::ssize(config.backends); id++) {
             const int server = differs && !lacks_one ? servers_.count() - 1 - id : id;
             config.backends[id].id = id;
             config.backends[id].hostname = config.backends[id].application_name = name_of_server(server);
-            machine.network.server_of.push_back(server);
-            machine.network.cut_off_until_us.push_back(0);
         }
         if (differs) {
             TRACE("pgbalancer {} {}", number, lacks_one ? "lacks the last server" : "numbers the servers in reverse");
@@ -160,7 +178,10 @@ class Scenario {
         config.pgbalancer_node_id = number;
         config.auto_recovery = true;
         config.cluster_admin_user = "postgres";
-        config.recovery_command = config.demote_command = config.restart_command = "model";
+        config.recovery_command = "recover";
+        config.demote_command = "demote %a";
+        config.restart_command = "restart";
+        config.failover_command_timeout = std::chrono::seconds(4);
         config.failover_confirm_time = std::chrono::seconds(1);
         config.startup_grace = std::chrono::seconds(4);
         return machine;
@@ -168,14 +189,12 @@ class Scenario {
 
     // Gives each server the number of the one before it.
     static void renumber(Machine &machine) {
-        Network &network = machine.network;
-        std::rotate(network.server_of.begin(), network.server_of.begin() + 1, network.server_of.end());
-        std::rotate(network.cut_off_until_us.begin(), network.cut_off_until_us.begin() + 1,
-                    network.cut_off_until_us.end());
-        for (BackendConfig &backend : machine.config.backends) {
-            backend.hostname = backend.application_name = name_of_server(network.server_of[backend.id]);
+        std::vector<BackendConfig> &backends = machine.file.backends;
+        std::rotate(backends.begin(), backends.begin() + 1, backends.end());
+        for (int id = 0; BackendConfig & backend : backends) {
+            backend.id = id++;
         }
-        TRACE("pgbalancer {} will have server {} as node 0", machine.config.pgbalancer_node_id, network.server_of[0]);
+        TRACE("pgbalancer {} will have {} as node 0", machine.file.pgbalancer_node_id, backends[0].hostname);
     }
 
     bool has_peers() const { return instances_.size() > 1; }
@@ -198,8 +217,9 @@ class Scenario {
     }
 
     void turn() {
-        const bool is_busy = std::ranges::any_of(
-            instances_, [](const auto &instance) { return instance && (instance->operation || instance->proposal); });
+        const bool is_busy = std::ranges::any_of(instances_, [](const auto &instance) {
+            return instance && (!instance->machine.processes.empty() || instance->proposal);
+        });
         const int64_t passed_ms = is_busy ? chance_.one_of({10, 100, 400}) : chance_.one_of({100, 500, 700});
         now_us += passed_ms * kMs;
         log_set_role("model");
@@ -212,6 +232,7 @@ class Scenario {
         }
         for (int number = 0; number < std::ssize(instances_); number++) {
             run_pgbalancer(number);
+            run_processes(number);
         }
         check_writers();
         if (has_peers()) {
@@ -230,6 +251,7 @@ class Scenario {
             log_set_role("pgbalancer", number);
             TRACE("pgbalancer {} starts", number);
             const SavedNodes before = machines_[number].saved;
+            machines_[number].use(machines_[number].file);
             instance = std::make_unique<Instance>(chance_, machines_[number]);
             if (last_primary_in(before) != last_primary_in(machines_[number].saved)) {
                 servers_.violate(fmt::format("the last primary has changed in a restart: pgbalancer {}", number));
@@ -248,37 +270,49 @@ class Scenario {
             check_consensus(number);
         }
         run_client(number);
-        while (instance && instance->operation && chance_.percent(75) && take_step(*instance)) {
+    }
+
+    void run_processes(int number) {
+        std::list<OperationProcess> &processes = machines_[number].processes;
+        const pid_t last = machines_[number].last_pid;
+        for (pid_t pid = processes.empty() ? last + 1 : processes.front().pid; pid <= last;) {
+            const auto process = std::ranges::find(processes, pid, &OperationProcess::pid);
+            if (process == processes.end() || chance_.percent(4) || !take_step(number, *process)) {
+                pid++;
+            }
         }
     }
 
-    // Returns true if the operation's process has completed a step.
-    bool take_step(Instance &instance) {
-        ModelOperation &operation = *instance.operation;
-        if (operation.has_ended()) {
-            totals_.failovers += operation.has_succeeded() && operation.kind() == OperationKind::failover ? 1 : 0;
-            totals_.switchovers += operation.has_succeeded() && operation.kind() == OperationKind::switchover ? 1 : 0;
-            totals_.overwrites += operation.has_overwritten() ? 1 : 0;
-            instance.reap();
+    // Returns false if the process waits or has ended.
+    bool take_step(int number, OperationProcess &process) {
+        if (process.has_ended()) {
+            totals_.failovers += process.has_succeeded() && process.kind() == OperationKind::failover ? 1 : 0;
+            totals_.switchovers += process.has_succeeded() && process.kind() == OperationKind::switchover ? 1 : 0;
+            end_process(number, process);
             return false;
         }
-        if (!operation.take_step()) {
-            return false;
+        log_set_role("operation", number);
+        const OperationProcess::Step step = process.take_step();
+        if (instances_[number] && chance_.percent(30)) {
+            instances_[number]->enter();
+            instances_[number]->turn();
         }
-        const int server = operation.server();
-        if (chance_.percent(90)) {
-            instance.turn();
+        if (step == OperationProcess::Step::waits) {
+            return process.has_ended();
         }
-        if (is_troubled_ && has_peers() && server >= 0 && now_us < servers_[server].restart_ends_us &&
-            chance_.percent(50)) {
-            stop_pgbalancer(instance.machine.config.pgbalancer_node_id);
-        } else if (is_troubled_ && chance_.percent(10)) {
-            if (chance_.percent(50)) {
-                servers_.turn();
-            }
-            make_trouble(server);
-        }
+        after_step(number, process.server(), step == OperationProcess::Step::has_changed_server);
         return true;
+    }
+
+    // Kills the process unless it has ended.
+    void end_process(int number, const OperationProcess &process) {
+        const pid_t pid = process.pid;
+        const bool is_orphan = process.is_orphan;
+        const int wait_status = process.has_ended() ? 0 : SIGKILL;
+        machines_[number].processes.remove_if([pid](const OperationProcess &one) { return one.pid == pid; });
+        if (!is_orphan) {
+            instances_[number]->reap(pid, wait_status);
+        }
     }
 
     // ---- Clients ----
@@ -380,8 +414,8 @@ class Scenario {
                     return false;
                 }
                 const Network &network = instance->machine.network;
-                const auto node = std::ranges::find(network.server_of, server) - network.server_of.begin();
-                return node < network.nodes() && network.answers(static_cast<int>(node));
+                const int node = network.node_of(server);
+                return node >= 0 && network.answers(node);
             };
             if (primary < 0 || !servers_.streams(server, primary) || !std::ranges::all_of(instances_, watches)) {
                 watched_since_us_[server] = now_us;
@@ -396,8 +430,8 @@ class Scenario {
     Position position_of(int number) const {
         Position position{.history = instances_[number]->shared.accepted_history(), .known_us = now_us};
         int32_t &writer = position.history.writer;
-        const std::vector<int> &server_of = machines_[number].network.server_of;
-        writer = writer >= 0 && writer < std::ssize(server_of) ? server_of[writer] : -1;
+        const int node = instances_[number]->nodes.find_id(writer);
+        writer = node < 0 ? -1 : machines_[number].network.server_of[node];
         return position;
     }
 
@@ -422,6 +456,18 @@ class Scenario {
     }
 
     // ---- Trouble ----
+
+    void after_step(int number, int server, bool has_changed_server) {
+        if (is_troubled_ && has_peers() && server >= 0 && now_us < servers_[server].restart_ends_us &&
+            chance_.percent(50)) {
+            stop_pgbalancer(number);
+        } else if (is_troubled_ && chance_.percent(has_changed_server ? 10 : 1)) {
+            if (chance_.percent(50)) {
+                servers_.turn();
+            }
+            make_trouble(server);
+        }
+    }
 
     int64_t some_time_later() { return now_us + chance_.one_of({100 * kMs, 2 * kSecond, 5 * kSecond, 12 * kSecond}); }
 
@@ -455,12 +501,8 @@ class Scenario {
         case Trouble::restore_snapshot: return use_snapshot(server);
         case Trouble::promote_by_hand: return promote_by_hand(any);
         case Trouble::restart_pgbalancer: stop_pgbalancer(peer); return boot_some();
-        case Trouble::kill_operation:
-            if (Instance *instance = instances_[peer].get(); instance != nullptr && instance->operation) {
-                TRACE("the operation's process is killed");
-                instance->reap();
-            }
-            return;
+        case Trouble::kill_operation: return kill_operation(peer);
+        case Trouble::reload: return reload(peer);
         case Trouble::change_leader: return change_leader(peer);
         default: return make_request(trouble);
         }
@@ -486,10 +528,9 @@ class Scenario {
         const int64_t until_us = some_time_later();
         for (int number = 0; number < std::ssize(machines_); number++) {
             Network &network = machines_[number].network;
-            const auto node = std::ranges::find(network.server_of, server);
-            if (node != network.server_of.end() && (peer < 0 || peer == number)) {
+            if (peer < 0 || peer == number) {
                 TRACE("pgbalancer {} cannot reach server {} for {} ms", number, server, (until_us - now_us) / kMs);
-                network.cut_off_until_us[node - network.server_of.begin()] = until_us;
+                network.cut_off_until_us[server] = until_us;
             }
         }
     }
@@ -536,7 +577,8 @@ class Scenario {
         for (int other = 0; other < servers_.count(); other++) {
             if (servers_[other].is_standby() && chance_.percent(30)) {
                 TRACE("server {} is pointed to server {} by hand", other, number);
-                servers_.point(other, number);
+                servers_.set_source(other, number);
+                servers_.reload(other);
             }
         }
     }
@@ -546,17 +588,49 @@ class Scenario {
         if (!instance) {
             return;
         }
-        const bool is_clean = !instance->operation && chance_.percent(40);
+        std::list<OperationProcess> &processes = machines_[number].processes;
+        const bool is_clean = processes.empty() && chance_.percent(40);
         TRACE("pgbalancer {} {}", number, is_clean ? "stops" : "is killed");
         if (is_clean) {
             instance->save_state();
         }
         watchdog_.on_stop(number);
+        totals_.interruptions += processes.empty() ? 0 : 1;
+        if (!processes.empty() && chance_.percent(50)) {
+            TRACE("its operation is killed too");
+            processes.clear();
+        }
+        for (OperationProcess &process : processes) {
+            process.is_orphan = true;
+        }
         instance.reset();
         if (renumbers_) {
             renumber(machines_[number]);
         }
         clients_[number].restarts_at_us = now_us + chance_.one_of({100 * kMs, kSecond, 4 * kSecond});
+    }
+
+    void kill_operation(int number) {
+        if (!machines_[number].processes.empty()) {
+            TRACE("the operation's process is killed");
+            totals_.interruptions++;
+            end_process(number, machines_[number].processes.back());
+        }
+    }
+
+    void reload(int number) {
+        Machine &machine = machines_[number];
+        if (!instances_[number]) {
+            return;
+        }
+        std::vector<BackendConfig> &backends = machine.file.backends;
+        // Each new number takes a slot in the node table.
+        if (renumbers_ && machine.config.backends.size() + backends.size() <= machine.config.backend_slots) {
+            renumber(machine);
+        }
+        backends[chance_.below(backends.size())].weight = 1 + chance_.below(3);
+        TRACE("pgbalancer {} reloads", number);
+        totals_.reloads += instances_[number]->reload({}) ? 1 : 0;
     }
 
     void change_leader(int peer) {
@@ -576,7 +650,10 @@ class Scenario {
             return;
         }
         instance->enter();
-        const int node = chance_.below(instance->machine.network.nodes());
+        const int node = instance->machine.network.node_of(chance_.below(servers_.count()));
+        if (node < 0) {
+            return;
+        }
         ClusterOperations &operations = instance->operations;
         if (kind == Trouble::request_force || kind == Trouble::request_promotion) {
             for (int server = 0; server < servers_.count(); server++) {
@@ -666,12 +743,12 @@ class Scenario {
         }
         const int primary = instance->nodes.primary();
         if (primary < 0) {
-            force(*instance, chance_.below(servers_.count()));
+            force(*instance, instance->machine.network.node_of(chance_.below(servers_.count())));
         }
-        for (int node = 0; node < servers_.count() && primary >= 0; node++) {
+        for (int node = 0; node < instance->nodes.size() && primary >= 0; node++) {
             const std::vector<int> &server_of = instance->machine.network.server_of;
-            if (node != primary && !servers_.streams(server_of[node], server_of[primary])) {
-                instance->machine.requested_recoveries |= 1U << server_of[node];
+            if (node != primary && server_of[node] >= 0 && !servers_.streams(server_of[node], server_of[primary])) {
+                servers_.requested_recoveries |= 1U << server_of[node];
                 note_request(fmt::format("recover {} --force", node),
                              instance->operations.recover(node, {.force = true}).message);
                 break;
@@ -683,7 +760,7 @@ class Scenario {
     Totals &totals_;
     Chance chance_;
     Servers servers_;
-    std::vector<Machine> machines_;
+    std::deque<Machine> machines_;
     Instances instances_;
     std::vector<Client> clients_;
     ModelWatchdog watchdog_;
@@ -728,10 +805,11 @@ TEST(no_commit_is_lost_in_random_failures) {
             print_error("SIMULATION_SEED=%u: %s\n", seed, violation.c_str());
         }
     }
-    print_message("%d clusters: %d commits, %d failovers, %d switchovers, %d servers overwritten, %d elections, health "
+    print_message("%d clusters: %d commits, %d failovers, %d switchovers, %d servers overwritten, %d elections, %d "
+                  "reloads, %d operations interrupted, health "
                   "asked %d times while writes waited; %d clusters took writes again without a request\n",
                   count, totals.commits, totals.failovers, totals.switchovers, totals.overwrites, totals.elections,
-                  totals.health_checks, totals.healed_alone);
+                  totals.reloads, totals.interruptions, totals.health_checks, totals.healed_alone);
     assert_int_equal(wrong, 0);
     // A pgbalancer that did nothing would break no invariant.
     if (count >= 100) {

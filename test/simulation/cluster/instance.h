@@ -2,13 +2,14 @@
 // does, and stands in for the child processes and the state file.
 #pragma once
 
+#include "config/config_loader.h"
 #include "main/operations/cluster_operations.h"
 #include "main/process/daemon.h"
 #include "main/requests/watchdog_client.h"
 #include "restapi/core/api_server.h"
 #include "restapi/native/native_api.h"
 #include "simulation/cluster/model_health.h"
-#include "simulation/cluster/model_operation.h"
+#include "simulation/cluster/operation_process.h"
 
 #include <csignal>
 #include <memory>
@@ -17,20 +18,26 @@ namespace pgbalancer::test {
 
 // What outlasts the runs of one pgbalancer.
 struct Machine {
-    Config config;
+    Config file;        // what a start or a reload reads
+    Config config = {}; // of the last run
     Network network;
     SavedNodes saved = {};
-    unsigned requested_recoveries = 0; // a bit for each server
+    std::list<OperationProcess> processes = {};
+    pid_t last_pid = 0;
+
+    void use(Config next) {
+        config = std::move(next);
+        network.server_of.clear();
+        for (const BackendConfig &backend : config.backends) {
+            network.server_of.push_back(backend.removed ? -1 : number_of_server(backend.hostname));
+        }
+    }
 };
 
 class Instance final : private WatchdogClient::Host, private RequestHandler::Service {
   public:
     Instance(Chance &chance, Machine &machine)
-        : machine(machine),
-          shared(std::move(*SharedState::create({.workers = 1,
-                                                 .max_pool = 1,
-                                                 .sessions_per_worker = 1,
-                                                 .nodes = static_cast<uint32_t>(nodes_of(machine))}))),
+        : segment_(make_segment(machine.config)), machine(machine), shared(*segment_),
           nodes(shared, machine.config, read_back(machine.saved)), operations({.loop = loop_,
                                                                                .shared = shared,
                                                                                .nodes = nodes,
@@ -59,14 +66,14 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
   private:
     EventLoop loop_;
     ProcessTitle title_{0, nullptr};
+    std::shared_ptr<SharedState> segment_;
 
   public:
     Machine &machine;
-    SharedState shared;
+    SharedState &shared;
     NodeTable nodes;
     ClusterOperations operations;
     ModelHealth health;
-    std::unique_ptr<ModelOperation> operation;
     const int64_t started_us = now_us;
 
     // What the supervisor has sent to the watchdog process.
@@ -105,13 +112,38 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         after_turn();
     }
 
-    // Ends the operation's process. It is killed if it has not finished.
-    void reap() {
-        const int status = operation->has_ended() ? 0 : SIGKILL;
-        operation.reset();
-        operations.reap(kPid, status);
+    void reap(pid_t pid, int wait_status) {
+        enter();
+        operations.reap(pid, wait_status);
+        for (int node = 0; node < nodes.size(); node++) {
+            health.suspect(node);
+        }
+        check_nodes();
+        after_turn();
+    }
+
+    // Reads Machine::file.
+    Status reload(const std::string &) override {
+        enter();
+        Config next = config_after_reload(machine.config, machine.file);
+        for (int node = 0; node < nodes.size(); node++) {
+            if (next.backends[node].removed && !machine.config.backends[node].removed &&
+                !operations.why_needed(node).empty()) {
+                return Error{operations.why_needed(node)};
+            }
+        }
+        const std::vector<int> before = machine.network.server_of;
+        machine.use(std::move(next));
+        nodes.configure(machine.config);
+        if (machine.network.server_of != before) {
+            health.on_other_nodes();
+        }
+        if (watchdog_) {
+            watchdog_->on_configured();
+        }
         on_nodes_changed();
         after_turn();
+        return Ok{};
     }
 
     void on_nodes_changed() override {
@@ -137,9 +169,15 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     }
 
   private:
-    static constexpr pid_t kPid = 1;
-
-    static int nodes_of(const Machine &machine) { return machine.network.nodes(); }
+    static std::shared_ptr<SharedState> make_segment(const Config &config) {
+        const auto nodes = static_cast<uint32_t>(config.backends.size());
+        return std::make_shared<SharedState>(
+            std::move(*SharedState::create({.workers = 1,
+                                            .max_pool = 1,
+                                            .sessions_per_worker = 1,
+                                            .nodes = nodes,
+                                            .spare_nodes = static_cast<uint32_t>(config.backend_slots) - nodes})));
+    }
     static SavedNodes read_back(const SavedNodes &saved) {
         SavedState state;
         state.nodes = saved;
@@ -148,11 +186,11 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
 
     std::function<pid_t(OperationContext)> launcher() {
         return [this](OperationContext context) {
-            const int node = context.operation.node;
-            const bool is_requested = context.operation.kind == OperationKind::recovery &&
-                                      (machine.requested_recoveries >> machine.network.server_of[node] & 1) != 0;
-            operation = std::make_unique<ModelOperation>(machine.network, std::move(context), is_requested);
-            return kPid;
+            if (!machine.processes.empty()) {
+                context.obstacle = "an earlier operation holds the lock on work_dir";
+            }
+            return machine.processes.emplace_back(machine.network, std::move(context), segment_, ++machine.last_pid)
+                .pid;
         };
     }
 
@@ -205,8 +243,6 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         return true;
     }
 
-    // The configuration never changes.
-    Status reload(const std::string &) override { return Ok{}; }
     Status set(const std::string &) override { return Ok{}; }
     Status reopen_logs() override { return Ok{}; }
     bool is_reloading() const override { return false; }

@@ -24,6 +24,24 @@ class ModelHealth {
         : chance_(chance), network_(network), shared_(shared), reports_(std::move(reports)),
           nodes_(static_cast<size_t>(network.nodes())), table_(names_of(network)), synchronous_(members_in(shared)) {}
 
+    // Called after a reload that has added or removed nodes. The health process then makes a new PositionSampler.
+    void on_other_nodes() {
+        nodes_.resize(static_cast<size_t>(network_.nodes()));
+        table_ = PositionTable(names_of(network_));
+        synchronous_ = SynchronousSet(members_in(shared_));
+        for (int node = 0; node < network_.nodes(); node++) {
+            shared_.publish_position(node, table_.positions()[node]);
+            if (network_.server_of[node] < 0) {
+                nodes_[node] = {};
+            }
+        }
+        if (const int primary = shared_.primary_node();
+            primary >= 0 && nodes_[primary].seen.replication != ReplicationMode::asynchronous) {
+            shared_.note_synchronous_unknown(true);
+            reports_.synchronous_changed();
+        }
+    }
+
     void suspect(int node) { nodes_[node].is_suspected = true; }
     // Returns true if the server has not been restarted since its last check. The check's connection shows a restart.
     bool knows_server(int node) const {
@@ -34,6 +52,9 @@ class ModelHealth {
         const int first = chance_.below(nodes_.size());
         for (int i = 0; i < network_.nodes(); i++) {
             const int node = (first + i) % network_.nodes();
+            if (network_.server_of[node] < 0) {
+                continue;
+            }
             if (is_check_due(node)) {
                 check(node);
             }
@@ -51,7 +72,6 @@ class ModelHealth {
 
   private:
     static constexpr int64_t kCheckPeriodUs = kSecond;
-    static constexpr int64_t kCheckTimeoutUs = 1500 * kMs;
 
     struct Node {
         NodeObservation seen;
@@ -64,7 +84,8 @@ class ModelHealth {
 
     static std::vector<std::string> names_of(const Network &network) {
         std::vector<std::string> names;
-        std::ranges::transform(network.server_of, std::back_inserter(names), name_of_server);
+        std::ranges::transform(network.server_of, std::back_inserter(names),
+                               [](int server) { return server < 0 ? "" : name_of_server(server); });
         return names;
     }
     static SynchronousSet::Members members_in(const SharedState &shared) {
@@ -81,7 +102,7 @@ class ModelHealth {
         Node &node = nodes_[index];
         if (!network_.reaches(index)) {
             node.silent_since_us = node.silent_since_us == 0 ? now_us : node.silent_since_us;
-            return now_us - std::max(node.silent_since_us, node.checked_us) >= kCheckTimeoutUs;
+            return now_us - std::max(node.silent_since_us, node.checked_us) >= network_.check_timeout_us;
         }
         node.silent_since_us = 0;
         const bool has_closed =
@@ -108,6 +129,11 @@ class ModelHealth {
             const bool starts = network_.reaches(index) && server.state == Server::starting;
             seen.outcome = starts ? CheckOutcome::starting : CheckOutcome::failed;
         }
+        if (seen.outcome != CheckOutcome::failed) {
+            seen.silent_since_monotonic_us = 0;
+        } else if (seen.silent_since_monotonic_us == 0) {
+            seen.silent_since_monotonic_us = node.silent_since_us != 0 ? node.silent_since_us : now_us;
+        }
         now_us += 10;
         publish(index, std::exchange(node.is_suspected, false));
     }
@@ -131,7 +157,7 @@ class ModelHealth {
         seen.timeline = timeline;
         seen.server = static_cast<uint64_t>(server.started_us);
         seen.receiving = server.receives;
-        seen.replication = network_.servers.num_sync > 0 ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
+        seen.replication = server.synchronous.needed > 0 ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
         if (!server.in_recovery && shared_.primary_node() == index) {
             note_position(index);
         }
@@ -211,14 +237,15 @@ class ModelHealth {
             return sample;
         }
         sample.flushed_lsn = sample.lsn;
-        sample.synchronous = {.needed = static_cast<uint32_t>(servers.num_sync), .names = {"*"}};
+        sample.synchronous = parse_synchronous_names(server.setting(kStandbyNames));
         const unsigned synchronous = servers.synchronous_standbys(network_.server_of[index]);
         for (int i = 0; i < servers.count(); i++) {
             if (servers.streams(i, network_.server_of[index])) {
-                const char *waited_for = servers.is_quorum ? "quorum" : "sync";
+                const char *waited_for = server.is_quorum ? "quorum" : "sync";
+                const char *other = server.synchronous.lists(name_of_server(i)) ? "potential" : "async";
                 sample.senders.push_back({.application_name = name_of_server(i),
                                           .state = "streaming",
-                                          .sync_state = (synchronous >> i & 1) != 0 ? waited_for : "potential",
+                                          .sync_state = (synchronous >> i & 1) != 0 ? waited_for : other,
                                           .flushed_lsn = servers[i].last().end_lsn});
             }
         }

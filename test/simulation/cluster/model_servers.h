@@ -5,6 +5,8 @@
 #pragma once
 
 #include "common/log.h"
+#include "pgclient/conninfo.h"
+#include "pgclient/server_text.h"
 #include "shm/node_layout.h"
 
 #include <algorithm>
@@ -12,6 +14,7 @@
 #include <cstdint>
 #include <fmt/core.h>
 #include <initializer_list>
+#include <map>
 #include <optional>
 #include <random>
 #include <string>
@@ -46,11 +49,21 @@ class Chance {
     std::mt19937 engine_;
 };
 
+// A server's name is its host name and its application_name.
+inline std::string name_of_server(int number) { return "server" + std::to_string(number); }
+// Returns -1 if the text names no server.
+inline int number_of_server(std::string_view name) { return name.starts_with("server") ? name.back() - '0' : -1; }
+
+using Settings = std::map<std::string, std::string>;
+constexpr const char *kConninfo = "primary_conninfo";
+constexpr const char *kStandbyNames = "synchronous_standby_names";
+
 struct WalRecord {
     uint32_t id = 0; // unique among all servers
     uint32_t timeline = 1;
     uint64_t end_lsn = 0;
     bool by_hand = false; // the record's timeline, or an earlier one, began with a promotion by hand
+    bool is_shutdown = false;
 };
 
 // What a snapshot of a server's disk holds.
@@ -58,7 +71,7 @@ struct DataDirectory {
     std::vector<WalRecord> wal = {{.end_lsn = 0x3000060}};
     size_t replayed = 1;          // number of records
     bool is_standby = true;       // standby.signal exists
-    int source = 0;               // the server in primary_conninfo
+    Settings altered;             // postgresql.auto.conf
     uint32_t newest_timeline = 1; // of the history files
 };
 
@@ -68,7 +81,14 @@ struct Server {
     DataDirectory data;
     State state = up;
     bool in_recovery = true;
+    Settings loaded;         // as sessions see them
+    bool must_load = false;  // a reload has been requested
+    bool must_apply = false; // replication has not noticed `loaded` yet, which gives the next three fields
+    int source = -1;
+    SynchronousNames synchronous;
+    bool is_quorum = false;
     bool receives = false;
+    int64_t heard_us = 0;          // when the WAL receiver got its last message
     bool has_asked_for_wal = true; // false after a start, until the standby has replayed its own files
     int64_t replay_waits_until_us = 0;
     bool is_promoting = false;
@@ -80,6 +100,7 @@ struct Server {
     int64_t stuck_until_us = 0;   // no promotion finishes
     std::optional<DataDirectory> snapshot;
 
+    std::string setting(const std::string &name) const { return loaded.contains(name) ? loaded.at(name) : ""; }
     bool is_primary() const { return state == up && !in_recovery; }
     bool is_standby() const { return state == up && in_recovery; }
     const WalRecord &last() const { return data.wal.back(); }
@@ -129,17 +150,23 @@ struct Commit {
 // The servers, with what must not be lost. The first broken invariant is kept in `violation`.
 class Servers {
   public:
-    // A commit waits for `num_sync` standbys: for any of them with `is_quorum`, else for the first that are connected.
-    Servers(Chance &chance, int count, int num_sync, bool is_quorum)
-        : num_sync(num_sync), is_quorum(is_quorum), chance_(chance), servers_(static_cast<size_t>(count)) {
+    // `standby_names` is synchronous_standby_names in every server's postgresql.conf.
+    Servers(Chance &chance, int count, std::string standby_names)
+        : standby_names(std::move(standby_names)), chance_(chance), servers_(static_cast<size_t>(count)) {
         servers_[0].in_recovery = servers_[0].data.is_standby = false;
         for (int i = 0; i < count; i++) {
             servers_[i].started_us = now_us - kSecond - i;
+            if (i > 0) {
+                set_source(i, 0);
+            }
+            load(i);
+            apply(i);
         }
     }
 
-    const int num_sync;
-    const bool is_quorum;
+    const std::string standby_names;
+    unsigned requested_recoveries = 0; // a bit for each server whose own commits an operator has given up
+    int overwrites = 0;
     int64_t promotions_fail_until_us = 0;
     bool has_slow_restarts = false;
     std::string violation;
@@ -161,6 +188,12 @@ class Servers {
     void turn() {
         for (int i = 0; i < count(); i++) {
             Server &server = servers_[i];
+            if (server.must_load) {
+                load(i);
+            }
+            if (server.must_apply) {
+                apply(i);
+            }
             if (server.state == Server::down && server.boots_at_us != 0 && now_us >= server.boots_at_us) {
                 start(i);
             } else if (server.state == Server::starting && chance_.percent(70)) {
@@ -180,6 +213,7 @@ class Servers {
         Server &server = servers_[number];
         WalRecord record = server.last();
         record.id = ++last_id_;
+        record.is_shutdown = false;
         record.end_lsn += chance_.one_of({120, 120, 400, 9000});
         server.data.wal.push_back(record);
         server.data.replayed = server.data.wal.size();
@@ -188,14 +222,21 @@ class Servers {
 
     bool streams(int standby, int source) const {
         const Server &server = servers_[standby];
-        return server.is_standby() && server.receives && server.data.source == source;
+        return server.is_standby() && server.receives && server.source == source;
     }
+
+    int num_sync(int primary) const { return static_cast<int>(servers_[primary].synchronous.needed); }
 
     // Returns a bit for each standby that is `sync` or `quorum` in the primary's pg_stat_replication.
     unsigned synchronous_standbys(int primary) const {
+        const Server &server = servers_[primary];
         unsigned standbys = 0;
-        for (int i = 0; i < count() && num_sync > 0; i++) {
-            standbys |= streams(i, primary) && (is_quorum || std::popcount(standbys) < num_sync) ? 1U << i : 0;
+        for (const std::string &name : server.synchronous.names) {
+            const int listed = number_of_server(name);
+            for (int i = 0; i < count(); i++) {
+                const bool is_needed = server.is_quorum || std::popcount(standbys) < num_sync(primary);
+                standbys |= (i == listed || name[0] == '*') && is_needed && streams(i, primary) ? 1U << i : 0;
+            }
         }
         return standbys;
     }
@@ -206,11 +247,11 @@ class Servers {
         for (int i = 0; i < count(); i++) {
             commit.confirmed_by |= (standbys >> i & 1) != 0 && holds(i, commit) ? 1U << i : 0;
         }
-        if (std::popcount(commit.confirmed_by) < num_sync) {
+        if (std::popcount(commit.confirmed_by) < num_sync(commit.server)) {
             return false;
         }
         commit.acknowledged_us = now_us;
-        if (num_sync > 0) {
+        if (!standby_names.empty()) {
             ledger.push_back(commit);
         }
         return true;
@@ -223,7 +264,7 @@ class Servers {
         server.state = Server::down;
         server.receives = server.is_promoting = false;
         for (Server &other : servers_) {
-            other.receives = other.receives && other.data.source != number;
+            other.receives = other.receives && other.source != number;
         }
     }
 
@@ -231,6 +272,7 @@ class Servers {
     void shut_down(int number) {
         if (servers_[number].is_primary()) {
             append(number);
+            servers_[number].data.wal.back().is_shutdown = true;
             for (int i = 0; i < count(); i++) {
                 if (streams(i, number) && can_stream(i)) {
                     servers_[i].data.wal = servers_[number].data.wal;
@@ -248,10 +290,19 @@ class Servers {
         }
     }
 
-    void point(int standby, int source) {
-        Server &server = servers_[standby];
-        server.receives = server.receives && server.data.source == source;
-        server.data.source = source;
+    // The server's processes notice a reload one after another, at the latest in the next turn.
+    void reload(int number) {
+        servers_[number].must_load = true;
+        if (chance_.percent(70)) {
+            load(number);
+            if (chance_.percent(70)) {
+                apply(number);
+            }
+        }
+    }
+
+    void set_source(int standby, int source) {
+        servers_[standby].data.altered[kConninfo] = "port=5432 host=" + name_of_server(source);
     }
 
     // The new timeline's number is only one more than any that this server knows.
@@ -281,13 +332,17 @@ class Servers {
             if (before.has(commit.index, commit.id) && !holds(number, commit) &&
                 (commit.recorded_on >> number & 1) == 0) {
                 commit.may_be_missed = true;
-                commit.may_be_lost = commit.may_be_lost || (number != commit.server && copies(commit) <= num_sync);
+                commit.may_be_lost =
+                    commit.may_be_lost || (number != commit.server && copies(commit) <= num_sync(commit.server));
             }
         }
     }
 
-    // Replaces the data of a stopped server with a copy of `source`, as pg_rewind or a base backup does.
-    void overwrite(int number, int source, bool is_requested) {
+    // Replaces the data of a stopped server with a copy of `source`, as pg_rewind or a base backup does. The server
+    // keeps its settings.
+    void overwrite(int number, int source) {
+        const bool is_requested = (requested_recoveries >> number & 1) != 0;
+        overwrites++;
         TRACE("server {} is overwritten from server {}", number, source);
         for (Commit &commit : ledger) {
             if (holds(number, commit) && !holds(source, commit)) {
@@ -298,9 +353,11 @@ class Servers {
             }
         }
         DataDirectory &data = servers_[number].data;
+        Settings own = std::move(data.altered);
         data = servers_[source].data;
+        data.altered = std::move(own);
         data.is_standby = true;
-        data.source = source;
+        set_source(number, source);
     }
 
     // ---- The ledger ----
@@ -309,6 +366,13 @@ class Servers {
     void give_up_what_lacks(int number) {
         for (Commit &commit : ledger) {
             commit.may_be_lost = commit.may_be_lost || !holds(number, commit);
+        }
+    }
+
+    // A pgbalancer that does not know all servers has chosen this one.
+    void excuse_what_lacks(int number) {
+        for (Commit &commit : ledger) {
+            commit.may_be_missed = commit.may_be_missed || !holds(number, commit);
         }
     }
 
@@ -339,7 +403,29 @@ class Servers {
                            commit.server);
     }
 
+    void load(int number) {
+        Server &server = servers_[number];
+        Settings files = server.data.altered;
+        files.emplace(kStandbyNames, standby_names);
+        server.must_load = false;
+        server.must_apply = server.must_apply || files != server.loaded;
+        server.loaded = std::move(files);
+    }
+
+    void apply(int number) {
+        Server &server = servers_[number];
+        if (!std::exchange(server.must_apply, false)) {
+            return;
+        }
+        const int source = number_of_server(conninfo_address(server.setting(kConninfo))->host);
+        server.receives = std::exchange(server.source, source) == source && server.receives;
+        server.synchronous = parse_synchronous_names(server.setting(kStandbyNames));
+        server.is_quorum = server.setting(kStandbyNames).starts_with("ANY");
+    }
+
     void finish_start(int number) {
+        load(number);
+        apply(number);
         Server &server = servers_[number];
         server.state = Server::up;
         server.in_recovery = server.data.is_standby;
@@ -354,11 +440,11 @@ class Servers {
 
     bool reaches_source(int number) const {
         const Server &server = servers_[number];
-        return server.data.source != number && servers_[server.data.source].state == Server::up &&
+        return server.source >= 0 && server.source != number && servers_[server.source].state == Server::up &&
                now_us >= server.cut_off_until_us;
     }
     bool can_stream(int number) const {
-        return reaches_source(number) && servers_[servers_[number].data.source].has_all_of(servers_[number]);
+        return reaches_source(number) && servers_[servers_[number].source].has_all_of(servers_[number]);
     }
 
     void run_standby(int number) {
@@ -370,11 +456,15 @@ class Servers {
         }
         if (server.has_asked_for_wal && reaches_source(number)) {
             // A WAL receiver fetches the history files even if it cannot stream.
-            data.newest_timeline = std::max(data.newest_timeline, servers_[data.source].last().timeline);
+            data.newest_timeline = std::max(data.newest_timeline, servers_[server.source].last().timeline);
         }
         server.receives = server.has_asked_for_wal && can_stream(number) && (server.receives || chance_.percent(70));
-        if (server.receives && chance_.percent(70)) {
-            data.wal = servers_[data.source].data.wal;
+        if (server.receives && server.loaded.contains("wal_receiver_timeout")) {
+            server.heard_us = now_us; // the receiver has asked for a keepalive
+        }
+        if (server.receives && chance_.percent(70) && !server.has_all_of(servers_[server.source])) {
+            server.heard_us = now_us;
+            data.wal = servers_[server.source].data.wal;
         }
         if (now_us >= server.replay_waits_until_us && chance_.percent(80)) {
             data.replayed = data.wal.size();
@@ -390,16 +480,22 @@ class Servers {
 // How one pgbalancer reaches the servers. Its nodes may be fewer than the servers, and in another order.
 struct Network {
     Servers &servers;
-    std::vector<int> server_of;            // by index in the node table
-    std::vector<int64_t> cut_off_until_us; // likewise
+    std::vector<int> server_of;            // by index in the node table; -1 = a reload has removed the node
+    std::vector<int64_t> cut_off_until_us; // by server
+    bool passes_commands = false;          // commands reach the machine of a server that is cut off
     bool misleads = false; // while a server is cut off, its address leads health checks to a standby that is no node
 
-    int nodes() const { return static_cast<int>(server_of.size()); }
-    Server &server(int node) const { return servers[server_of[node]]; }
-    bool reaches(int node) const { return now_us >= cut_off_until_us[node]; }
-    bool answers(int node) const { return reaches(node) && server(node).state == Server::up; }
-};
+    int64_t check_timeout_us = 1500 * kMs;
 
-inline std::string name_of_server(int number) { return fmt::format("server{}", number); }
+    int nodes() const { return static_cast<int>(server_of.size()); }
+    // Returns -1 if the server is no node.
+    int node_of(int server) const {
+        const auto node = std::ranges::find(server_of, server);
+        return node == server_of.end() ? -1 : static_cast<int>(node - server_of.begin());
+    }
+    Server &server(int node) const { return servers[server_of[node]]; }
+    bool reaches(int node) const { return now_us >= cut_off_until_us[server_of[node]]; }
+    bool answers(int node) const { return server_of[node] >= 0 && reaches(node) && server(node).state == Server::up; }
+};
 
 } // namespace pgbalancer::test
