@@ -9,6 +9,7 @@
 #include "restapi/core/api_server.h"
 #include "restapi/native/native_api.h"
 #include "simulation/cluster/model_health.h"
+#include "simulation/cluster/model_keeper.h"
 #include "simulation/cluster/operation_process.h"
 
 #include <csignal>
@@ -24,6 +25,7 @@ struct Machine {
     SavedNodes saved = {};
     std::list<OperationProcess> processes = {};
     pid_t last_pid = 0;
+    WrongOrder wrong_order = WrongOrder::none;
 
     void use(Config next) {
         config = std::move(next);
@@ -47,6 +49,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
           health(chance, machine.network, shared,
                  {.node_changed = [this](int node) { on_node_report(node); },
                   .synchronous_changed = [this] { has_new_standbys_ = true; }}),
+          keeper(chance, machine.network, shared, machine.config, machine.wrong_order),
           scheduler_(shared, nodes, operations), requests_(loop_, shared, nodes, operations, scheduler_, *this) {
         shared.worker(0).state = static_cast<uint32_t>(WorkerState::serving);
         if (machine.config.use_watchdog) {
@@ -74,6 +77,8 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     NodeTable nodes;
     ClusterOperations operations;
     ModelHealth health;
+    ModelKeeper keeper;
+    bool has_sync_report = false; // the keeper has sent that message
     const int64_t started_us = now_us;
 
     // What the supervisor has sent to the watchdog process.
@@ -95,6 +100,14 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         if (now_us - started_us >= kSecond && !nodes.first_check_over()) {
             nodes.limit_first_check();
             check_nodes();
+        }
+        if (std::exchange(has_sync_report, false)) {
+            has_new_standbys_ = true;
+            nodes.update_promise();
+            if (machine.wrong_order == WrongOrder::list_before_disk) {
+                nodes.note_agreed(nodes.saved_nodes().promise);
+                (void)nodes.take_urgency();
+            }
         }
         shared.worker(0).held = shared.hold();
         loop_.turn_without_waiting();
@@ -153,9 +166,9 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     void save_state() {
         saved_event_ = shared.last_event();
         saved_epoch_ = nodes.epoch();
-        saved_unknown_ = shared.synchronous_unknown();
         has_new_standbys_ = false;
         machine.saved = nodes.saved_nodes();
+        nodes.note_saved();
     }
 
     // Asks GET /api/v1/health.
@@ -226,8 +239,8 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             std::exchange(saved_operation_, shared.last_operation()) != shared.last_operation()) {
             save_state();
         }
-        const bool changed = urgency == NodeTable::Urgency::soon || shared.synchronous_unknown() != saved_unknown_ ||
-                             shared.last_event() != saved_event_ || nodes.epoch() != saved_epoch_ || has_new_standbys_;
+        const bool changed = urgency == NodeTable::Urgency::soon || shared.last_event() != saved_event_ ||
+                             nodes.epoch() != saved_epoch_ || has_new_standbys_;
         if (changed && !save_timer_.pending()) {
             save_timer_.arm<&Instance::save_state>(loop_, std::chrono::milliseconds(200), this);
         }
@@ -258,7 +271,6 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     uint64_t saved_event_ = 0;
     uint64_t saved_epoch_ = 0;
     uint64_t saved_operation_ = 0;
-    bool saved_unknown_ = false;
     bool has_new_standbys_ = false;
 };
 

@@ -4,7 +4,7 @@
 
 #include "failover/history.h"
 #include "health/replication/history_checker.h"
-#include "health/replication/position_table.h"
+#include "health/replication/synchronous_watch.h"
 #include "shm/shared_state.h"
 #include "simulation/cluster/model_servers.h"
 
@@ -22,24 +22,21 @@ class ModelHealth {
 
     ModelHealth(Chance &chance, Network &network, SharedState &shared, Reports reports)
         : chance_(chance), network_(network), shared_(shared), reports_(std::move(reports)),
-          nodes_(static_cast<size_t>(network.nodes())), table_(names_of(network)), synchronous_(members_in(shared)) {}
+          nodes_(static_cast<size_t>(network.nodes())), table_(names_of(network)),
+          synchronous_(std::in_place, shared, reports_.synchronous_changed) {}
 
     // Called after a reload that has added or removed nodes. The health process then makes a new PositionSampler.
     void on_other_nodes() {
         nodes_.resize(static_cast<size_t>(network_.nodes()));
         table_ = PositionTable(names_of(network_));
-        synchronous_ = SynchronousSet(members_in(shared_));
+        synchronous_.emplace(shared_, reports_.synchronous_changed);
         for (int node = 0; node < network_.nodes(); node++) {
             shared_.publish_position(node, table_.positions()[node]);
             if (network_.server_of[node] < 0) {
                 nodes_[node] = {};
             }
         }
-        if (const int primary = shared_.primary_node();
-            primary >= 0 && nodes_[primary].seen.replication != ReplicationMode::asynchronous) {
-            shared_.note_synchronous_unknown(true);
-            reports_.synchronous_changed();
-        }
+        synchronous_->note_gap();
     }
 
     void suspect(int node) { nodes_[node].is_suspected = true; }
@@ -87,13 +84,6 @@ class ModelHealth {
         std::ranges::transform(network.server_of, std::back_inserter(names),
                                [](int server) { return server < 0 ? "" : name_of_server(server); });
         return names;
-    }
-    static SynchronousSet::Members members_in(const SharedState &shared) {
-        SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
-        for (int i = 0; i < shared.node_count(); i++) {
-            members.nodes.push_back(shared.is_synchronous(i));
-        }
-        return members;
     }
 
     // ---- Health checks ----
@@ -207,17 +197,14 @@ class ModelHealth {
         const Server &server = network_.server(index);
         if (!network_.answers(index)) {
             table_.forget(index);
-            synchronous_.note_lost(index);
+            synchronous_->note_lost(index);
         } else {
             const PositionSample answer = position_of(index);
             table_.take(index, answer);
-            if (synchronous_.take_standby(index, answer) && !shared_.is_synchronous(index)) {
-                shared_.note_synchronous(index, true);
-                reports_.synchronous_changed();
-            }
+            synchronous_->take_standby(index, answer);
             if (index == table_.primary() && !server.in_recovery) {
                 note_position(index);
-                note_synchronous(answer);
+                synchronous_->take_primary(table_, answer, true);
             }
         }
         shared_.publish_position(index, table_.positions()[index]);
@@ -250,24 +237,6 @@ class ModelHealth {
             }
         }
         return sample;
-    }
-
-    void note_synchronous(const PositionSample &sample) {
-        const bool was_unknown = shared_.synchronous_unknown();
-        if (was_unknown) {
-            synchronous_.note_gap();
-        }
-        const SynchronousSet::Members before = synchronous_.members();
-        synchronous_.take(table_.primary(), sample, table_.application_names());
-        if (const SynchronousSet::Members &members = synchronous_.members(); was_unknown || members != before) {
-            for (size_t i = 0; i < members.nodes.size(); i++) {
-                shared_.note_synchronous(static_cast<int>(i), members.nodes[i]);
-            }
-            shared_.note_num_sync(members.num_sync);
-            shared_.note_synchronous_unknown(false);
-            reports_.synchronous_changed();
-        }
-        shared_.note_synchronous_warning(synchronous_.doubt());
     }
 
     // ---- Comparing a standby's WAL with the primary's ----
@@ -314,7 +283,7 @@ class ModelHealth {
     Reports reports_;
     std::vector<Node> nodes_;
     PositionTable table_;
-    SynchronousSet synchronous_;
+    std::optional<SynchronousWatch> synchronous_;
 };
 
 } // namespace pgbalancer::test

@@ -15,6 +15,7 @@
 #include <fmt/core.h>
 #include <initializer_list>
 #include <map>
+#include <memory>
 #include <optional>
 #include <random>
 #include <string>
@@ -75,6 +76,13 @@ struct DataDirectory {
     uint32_t newest_timeline = 1; // of the history files
 };
 
+// A session of synchronous_mode. Its server and its client share it, because either may end first.
+struct KeeperSession {
+    bool has_ended = false;
+    std::optional<std::string> change; // a value for ALTER SYSTEM that is on its way
+    int64_t arrives_us = 0;
+};
+
 struct Server {
     enum State { down, starting, up };
 
@@ -87,6 +95,11 @@ struct Server {
     int source = -1;
     SynchronousNames synchronous;
     bool is_quorum = false;
+    bool commits_wait = false;       // the checkpointer has loaded a list of synchronous standbys
+    int64_t checkpoint_until_us = 0; // until then, the checkpointer loads nothing
+    std::vector<std::shared_ptr<KeeperSession>> keepers;
+    int connections = 0;          // that the WAL receiver has attempted
+    int64_t stalled_until_us = 0; // the receiver stays connected, but gets no WAL
     bool receives = false;
     int64_t heard_us = 0;          // when the WAL receiver got its last message
     bool has_asked_for_wal = true; // false after a start, until the standby has replayed its own files
@@ -169,6 +182,8 @@ class Servers {
     int overwrites = 0;
     int64_t promotions_fail_until_us = 0;
     bool has_slow_restarts = false;
+    bool has_late_statements = false;
+    bool keeps_commits = !standby_names.empty(); // acknowledged commits enter the ledger
     std::string violation;
     std::vector<Commit> ledger;
 
@@ -188,12 +203,11 @@ class Servers {
     void turn() {
         for (int i = 0; i < count(); i++) {
             Server &server = servers_[i];
+            serve_keepers(i);
             if (server.must_load) {
                 load(i);
             }
-            if (server.must_apply) {
-                apply(i);
-            }
+            apply(i);
             if (server.state == Server::down && server.boots_at_us != 0 && now_us >= server.boots_at_us) {
                 start(i);
             } else if (server.state == Server::starting && chance_.percent(70)) {
@@ -207,6 +221,19 @@ class Servers {
                 run_standby(i);
             }
         }
+    }
+
+    void serve_keepers(int number) {
+        Server &server = servers_[number];
+        std::erase_if(server.keepers, [&](const std::shared_ptr<KeeperSession> &session) {
+            const bool is_closed = session.use_count() == 1;
+            if (session->change && !session->has_ended && now_us >= session->arrives_us) {
+                TRACE("server {} gets the list '{}'", number, *session->change);
+                server.data.altered[kStandbyNames] = *std::exchange(session->change, std::nullopt);
+                server.must_load = server.must_load || (is_closed && chance_.percent(70)); // an unrelated reload
+            }
+            return session->has_ended || (is_closed && !session->change);
+        });
     }
 
     Commit append(int number) {
@@ -247,11 +274,11 @@ class Servers {
         for (int i = 0; i < count(); i++) {
             commit.confirmed_by |= (standbys >> i & 1) != 0 && holds(i, commit) ? 1U << i : 0;
         }
-        if (std::popcount(commit.confirmed_by) < num_sync(commit.server)) {
+        if (servers_[commit.server].commits_wait && std::popcount(commit.confirmed_by) < num_sync(commit.server)) {
             return false;
         }
         commit.acknowledged_us = now_us;
-        if (!standby_names.empty()) {
+        if (keeps_commits) {
             ledger.push_back(commit);
         }
         return true;
@@ -263,6 +290,9 @@ class Servers {
         Server &server = servers_[number];
         server.state = Server::down;
         server.receives = server.is_promoting = false;
+        for (const auto &session : server.keepers) {
+            session->has_ended = true;
+        }
         for (Server &other : servers_) {
             other.receives = other.receives && other.source != number;
         }
@@ -414,16 +444,19 @@ class Servers {
 
     void apply(int number) {
         Server &server = servers_[number];
-        if (!std::exchange(server.must_apply, false)) {
-            return;
+        if (std::exchange(server.must_apply, false)) {
+            const int source = number_of_server(conninfo_address(server.setting(kConninfo))->host);
+            server.receives = std::exchange(server.source, source) == source && server.receives;
+            server.synchronous = parse_synchronous_names(server.setting(kStandbyNames));
+            server.is_quorum = server.setting(kStandbyNames).starts_with("ANY");
         }
-        const int source = number_of_server(conninfo_address(server.setting(kConninfo))->host);
-        server.receives = std::exchange(server.source, source) == source && server.receives;
-        server.synchronous = parse_synchronous_names(server.setting(kStandbyNames));
-        server.is_quorum = server.setting(kStandbyNames).starts_with("ANY");
+        if (now_us >= server.checkpoint_until_us) {
+            server.commits_wait = server.synchronous.needed > 0;
+        }
     }
 
     void finish_start(int number) {
+        servers_[number].checkpoint_until_us = 0;
         load(number);
         apply(number);
         Server &server = servers_[number];
@@ -458,11 +491,13 @@ class Servers {
             // A WAL receiver fetches the history files even if it cannot stream.
             data.newest_timeline = std::max(data.newest_timeline, servers_[server.source].last().timeline);
         }
+        server.connections += server.receives ? 0 : 1;
         server.receives = server.has_asked_for_wal && can_stream(number) && (server.receives || chance_.percent(70));
         if (server.receives && server.loaded.contains("wal_receiver_timeout")) {
             server.heard_us = now_us; // the receiver has asked for a keepalive
         }
-        if (server.receives && chance_.percent(70) && !server.has_all_of(servers_[server.source])) {
+        if (server.receives && now_us >= server.stalled_until_us && chance_.percent(70) &&
+            !server.has_all_of(servers_[server.source])) {
             server.heard_us = now_us;
             data.wal = servers_[server.source].data.wal;
         }

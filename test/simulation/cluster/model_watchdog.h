@@ -15,6 +15,7 @@ class ModelWatchdog {
         : chance_(chance), instances_(instances), peers_(instances.size()) {}
 
     int leader() const { return leader_; }
+    const SavedPromise &agreed_promise() const { return promise_; }
     int elections() const { return static_cast<int>(term_); }
     // Returns since when all pgbalancers have been running and connected, under the same leader.
     int64_t all_connected_since_us() const { return all_connected_since_us_; }
@@ -75,7 +76,7 @@ class ModelWatchdog {
         view.reason.set("an election is running");
         for (const int peer : kNumbers) {
             view.peers[peer].state = PeerState::alive;
-            view.peers[peer].voter = true;
+            view.peers[peer].voter = view.peers[peer].knows_synchronous_mode = true;
             view.peers[peer].heard_us = now_us;
         }
         instances_[self]->shared.watchdog().view.write(view);
@@ -135,6 +136,9 @@ class ModelWatchdog {
         }
         const bool is_applied = state_.apply(++index_, proposal->command);
         text_ = state_.text();
+        if (proposal->command.find("holders") != std::string::npos) {
+            promise_ = read_agreed(text_)->state.nodes.promise;
+        }
         return ProposedBody{.tag = proposal->tag,
                             .outcome = is_applied ? ProposalOutcome::in_force : ProposalOutcome::outdated,
                             .revision = state_.revision()};
@@ -208,6 +212,7 @@ class ModelWatchdog {
     std::map<int, std::string> known_; // the state that each pgbalancer was sent last
     AgreedState state_;
     std::string text_ = state_.text();
+    SavedPromise promise_;
     uint64_t index_ = 0;
     uint64_t term_ = 0;
     int leader_ = -1;

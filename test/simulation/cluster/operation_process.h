@@ -310,7 +310,8 @@ class OperationProcess final : private Surroundings {
             if (backends[node].id == successor || servers_[server_of_[node]].is_primary()) {
                 servers_.give_up_what_lacks(server_of_[node]);
             }
-        } else if (std::ranges::count(backends, false, &BackendConfig::removed) < servers_.count()) {
+        } else if (!servers_.standby_names.empty() &&
+                   std::ranges::count(backends, false, &BackendConfig::removed) < servers_.count()) {
             for (size_t i = 0; i < backends.size(); i++) {
                 if (backends[i].id == successor && !backends[i].removed) {
                     servers_.excuse_what_lacks(server_of_[i]);
