@@ -2,13 +2,15 @@
 // does, and stands in for the child processes and the state file.
 #pragma once
 
+#include "config/config_loader.h"
 #include "main/operations/cluster_operations.h"
 #include "main/process/daemon.h"
 #include "main/requests/watchdog_client.h"
 #include "restapi/core/api_server.h"
 #include "restapi/native/native_api.h"
 #include "simulation/cluster/model_health.h"
-#include "simulation/cluster/model_operation.h"
+#include "simulation/cluster/model_keeper.h"
+#include "simulation/cluster/operation_process.h"
 
 #include <csignal>
 #include <memory>
@@ -17,20 +19,27 @@ namespace pgbalancer::test {
 
 // What outlasts the runs of one pgbalancer.
 struct Machine {
-    Config config;
+    Config file;        // what a start or a reload reads
+    Config config = {}; // of the last run
     Network network;
     SavedNodes saved = {};
-    unsigned requested_recoveries = 0; // a bit for each server
+    std::list<OperationProcess> processes = {};
+    pid_t last_pid = 0;
+    WrongOrder wrong_order = WrongOrder::none;
+
+    void use(Config next) {
+        config = std::move(next);
+        network.server_of.clear();
+        for (const BackendConfig &backend : config.backends) {
+            network.server_of.push_back(backend.removed ? -1 : number_of_server(backend.hostname));
+        }
+    }
 };
 
 class Instance final : private WatchdogClient::Host, private RequestHandler::Service {
   public:
     Instance(Chance &chance, Machine &machine)
-        : machine(machine),
-          shared(std::move(*SharedState::create({.workers = 1,
-                                                 .max_pool = 1,
-                                                 .sessions_per_worker = 1,
-                                                 .nodes = static_cast<uint32_t>(nodes_of(machine))}))),
+        : segment_(make_segment(machine.config)), machine(machine), shared(*segment_),
           nodes(shared, machine.config, read_back(machine.saved)), operations({.loop = loop_,
                                                                                .shared = shared,
                                                                                .nodes = nodes,
@@ -40,6 +49,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
           health(chance, machine.network, shared,
                  {.node_changed = [this](int node) { on_node_report(node); },
                   .synchronous_changed = [this] { has_new_standbys_ = true; }}),
+          keeper(chance, machine.network, shared, machine.config, machine.wrong_order),
           scheduler_(shared, nodes, operations), requests_(loop_, shared, nodes, operations, scheduler_, *this) {
         shared.worker(0).state = static_cast<uint32_t>(WorkerState::serving);
         if (machine.config.use_watchdog) {
@@ -59,14 +69,16 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
   private:
     EventLoop loop_;
     ProcessTitle title_{0, nullptr};
+    std::shared_ptr<SharedState> segment_;
 
   public:
     Machine &machine;
-    SharedState shared;
+    SharedState &shared;
     NodeTable nodes;
     ClusterOperations operations;
     ModelHealth health;
-    std::unique_ptr<ModelOperation> operation;
+    ModelKeeper keeper;
+    bool has_sync_report = false; // the keeper has sent that message
     const int64_t started_us = now_us;
 
     // What the supervisor has sent to the watchdog process.
@@ -89,6 +101,14 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             nodes.limit_first_check();
             check_nodes();
         }
+        if (std::exchange(has_sync_report, false)) {
+            has_new_standbys_ = true;
+            nodes.update_promise();
+            if (machine.wrong_order == WrongOrder::list_before_disk) {
+                nodes.note_agreed(nodes.saved_nodes().promise);
+                (void)nodes.take_urgency();
+            }
+        }
         shared.worker(0).held = shared.hold();
         loop_.turn_without_waiting();
         after_turn();
@@ -105,13 +125,38 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         after_turn();
     }
 
-    // Ends the operation's process. It is killed if it has not finished.
-    void reap() {
-        const int status = operation->has_ended() ? 0 : SIGKILL;
-        operation.reset();
-        operations.reap(kPid, status);
+    void reap(pid_t pid, int wait_status) {
+        enter();
+        operations.reap(pid, wait_status);
+        for (int node = 0; node < nodes.size(); node++) {
+            health.suspect(node);
+        }
+        check_nodes();
+        after_turn();
+    }
+
+    // Reads Machine::file.
+    Status reload(const std::string &) override {
+        enter();
+        Config next = config_after_reload(machine.config, machine.file);
+        for (int node = 0; node < nodes.size(); node++) {
+            if (next.backends[node].removed && !machine.config.backends[node].removed &&
+                !operations.why_needed(node).empty()) {
+                return Error{operations.why_needed(node)};
+            }
+        }
+        const std::vector<int> before = machine.network.server_of;
+        machine.use(std::move(next));
+        nodes.configure(machine.config);
+        if (machine.network.server_of != before) {
+            health.on_other_nodes();
+        }
+        if (watchdog_) {
+            watchdog_->on_configured();
+        }
         on_nodes_changed();
         after_turn();
+        return Ok{};
     }
 
     void on_nodes_changed() override {
@@ -121,9 +166,9 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     void save_state() {
         saved_event_ = shared.last_event();
         saved_epoch_ = nodes.epoch();
-        saved_unknown_ = shared.synchronous_unknown();
         has_new_standbys_ = false;
         machine.saved = nodes.saved_nodes();
+        nodes.note_saved();
     }
 
     // Asks GET /api/v1/health.
@@ -137,9 +182,15 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     }
 
   private:
-    static constexpr pid_t kPid = 1;
-
-    static int nodes_of(const Machine &machine) { return machine.network.nodes(); }
+    static std::shared_ptr<SharedState> make_segment(const Config &config) {
+        const auto nodes = static_cast<uint32_t>(config.backends.size());
+        return std::make_shared<SharedState>(
+            std::move(*SharedState::create({.workers = 1,
+                                            .max_pool = 1,
+                                            .sessions_per_worker = 1,
+                                            .nodes = nodes,
+                                            .spare_nodes = static_cast<uint32_t>(config.backend_slots) - nodes})));
+    }
     static SavedNodes read_back(const SavedNodes &saved) {
         SavedState state;
         state.nodes = saved;
@@ -148,11 +199,11 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
 
     std::function<pid_t(OperationContext)> launcher() {
         return [this](OperationContext context) {
-            const int node = context.operation.node;
-            const bool is_requested = context.operation.kind == OperationKind::recovery &&
-                                      (machine.requested_recoveries >> machine.network.server_of[node] & 1) != 0;
-            operation = std::make_unique<ModelOperation>(machine.network, std::move(context), is_requested);
-            return kPid;
+            if (!machine.processes.empty()) {
+                context.obstacle = "an earlier operation holds the lock on work_dir";
+            }
+            return machine.processes.emplace_back(machine.network, std::move(context), segment_, ++machine.last_pid)
+                .pid;
         };
     }
 
@@ -188,8 +239,8 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             std::exchange(saved_operation_, shared.last_operation()) != shared.last_operation()) {
             save_state();
         }
-        const bool changed = urgency == NodeTable::Urgency::soon || shared.synchronous_unknown() != saved_unknown_ ||
-                             shared.last_event() != saved_event_ || nodes.epoch() != saved_epoch_ || has_new_standbys_;
+        const bool changed = urgency == NodeTable::Urgency::soon || shared.last_event() != saved_event_ ||
+                             nodes.epoch() != saved_epoch_ || has_new_standbys_;
         if (changed && !save_timer_.pending()) {
             save_timer_.arm<&Instance::save_state>(loop_, std::chrono::milliseconds(200), this);
         }
@@ -205,8 +256,6 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         return true;
     }
 
-    // The configuration never changes.
-    Status reload(const std::string &) override { return Ok{}; }
     Status set(const std::string &) override { return Ok{}; }
     Status reopen_logs() override { return Ok{}; }
     bool is_reloading() const override { return false; }
@@ -222,7 +271,6 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     uint64_t saved_event_ = 0;
     uint64_t saved_epoch_ = 0;
     uint64_t saved_operation_ = 0;
-    bool saved_unknown_ = false;
     bool has_new_standbys_ = false;
 };
 
