@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <limits>
 
 namespace pgbalancer {
 
@@ -88,6 +89,15 @@ std::string NodeTags::text() const {
                                                                               : tag.name + "=" + tag.value_text());
     }
     return list_text(items);
+}
+
+// A value that is no number counts as the default, because any tag may have any value.
+int NodeTags::failover_priority() const {
+    constexpr double kLimit = std::numeric_limits<int>::max();
+    const auto tag = std::ranges::find_if(
+        list_, [](const NodeTag &each) { return equals_ignoring_case(each.name, "failover_priority"); });
+    const double *number = tag == list_.end() ? nullptr : std::get_if<double>(&tag->value);
+    return number == nullptr ? 1 : static_cast<int>(std::clamp(*number, -kLimit, kLimit));
 }
 
 bool NodeTags::is_true(std::string_view name) const {

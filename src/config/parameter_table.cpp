@@ -313,7 +313,8 @@ constexpr Parameter kTable[] = {
      "Tags of node N, such as 'nofailover, region=eu'.",
      "A node tagged nofailover is promoted only with --force. The tag noloadbalance acts like backend_weightN = 0. The tag nosync marks "
      "a standby as asynchronous, but does not change synchronous_standby_names. Other tags are only displayed. The tags nofailover, "
-     "noloadbalance, nosync and clonefrom take the value true (the default) or false."},
+     "noloadbalance, nosync and clonefrom take the value true (the default) or false. Among standbys with the same WAL, the one with "
+     "the highest failover_priority is promoted. That tag takes an integer, and defaults to 1."},
     {"backend_sslmode", backends, choice<&BackendConfig::sslmode>(kSslModes), kGuardedReload,
      "Overrides backend_sslmode for node N."},
     {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::authorities}, kGuardedReload,
@@ -856,6 +857,9 @@ constexpr Parameter kTable[] = {
     {"replication_password", failover, TextType{&Config::replication_password, TextKind::secret}, kGuardedReload,
      "Password of replication_user.",
      "pgbalancer writes this password into the standby's primary_conninfo."},
+    {"use_slots", failover, BoolType{&Config::use_slots}, kReload,
+     "Keeps WAL for each node in a replication slot, which follows promotions.",
+     "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser."},
     {"failover_command", failover, TextType{&Config::failover_command, TextKind::command}, kGuardedReload,
      "Command that promotes a standby in a failover or a switchover.",
      "If empty, pgbalancer promotes through SQL. %m %H %r %R are the standby's node number, host, port and data directory. %d %h %p %D "
@@ -864,6 +868,10 @@ constexpr Parameter kTable[] = {
      "Command that makes a standby follow a new primary; it runs once per standby.",
      "If empty, pgbalancer changes primary_conninfo through SQL. %d %h %p %D are the standby's node number, host, port and data "
      "directory. %m %H %r %R give these four values for the new primary. %P %N %S are the old primary's number, host and port."},
+    {"event_command", failover, TextType{&Config::event_command, TextKind::command}, kGuardedReload,
+     "Command that runs after a failover, a switchover, and the loss or return of a node.",
+     "It has no placeholders, but gets PGBALANCER_EVENT, PGBALANCER_EVENT_MESSAGE and the nodes in its environment. Nothing waits for "
+     "the command. It is ended after failover_command_timeout."},
     {"failover_command_timeout", failover, seconds(&Config::failover_command_timeout, 1000ms, 24h), kReload,
      "Maximum time for a promotion, and for each command that a failover or switchover runs."},
     {"demote_command", failover, TextType{&Config::demote_command, TextKind::command}, kGuardedReload,

@@ -85,6 +85,7 @@ int Supervisor::run() {
         if (std::exchange(saved_operation_, shared_.last_operation()) != shared_.last_operation()) {
             save_state();
         }
+        event_command_.check();
     }
     save_state();
     return exit_code_;

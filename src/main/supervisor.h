@@ -10,6 +10,7 @@
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "main/address/virtual_address.h"
+#include "main/event_command.h"
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
@@ -175,6 +176,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     VirtualAddress address_;
     PasswordService passwords_;
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
+    EventCommand event_command_{parts_.title, config_, shared_};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;

@@ -375,7 +375,7 @@ bool ensure_server(Session &session) {
 // Only the first message of a batch is routed.
 bool ensure_server_for_batch(Session &session, std::string_view data) {
     return (session.server() != nullptr && !session.node_choice.is_chosen() && !session.node_choice.has_retry_bytes() &&
-            !session.server()->may_time_out()) ||
+            !session.server()->wants_input_copy()) ||
            route_batch(session, data);
 }
 

@@ -186,7 +186,8 @@ class SequenceState {
 // With idle_session_timeout, PostgreSQL may end a pooled connection while a statement is on its way there. It checks
 // the timeout before it acts on a message, so nothing has run, and the session handles the same bytes again on another
 // connection. The same holds after a refused setting that was sent ahead. Copying costs time, so it is done only in
-// these cases: the connection has been idle for a while, or settings are sent ahead. The next lease reuses the memory.
+// these cases: the connection has been idle for a while, settings are sent ahead, or a transaction begins that a
+// failover could interrupt (../session/server_loss.h). The next lease reuses the memory.
 class InputCopy {
   public:
     // Called when a lease begins, to say whether its input should be copied.

@@ -252,17 +252,18 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::unique_ptr<Attachment> attachment; // lasts from the first lease on
     ReplyHolder *holder = nullptr;          // set while the attempts of a schema change use this connection
 
-    // -- The server's idle_session_timeout (see InputCopy).
-    // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
-    bool may_time_out() const { return input_.is_wanted(); }
+    // -- Input that may have to be sent again (see InputCopy).
+    // True if this lease's input is to be copied, and the client has sent nothing on it yet.
+    bool wants_input_copy() const { return input_.is_wanted(); }
+    void want_input_copy() { input_.want(true); }
     // `first` is the message about to be sent. `is_read` says that keep_read() has been called for it.
     void begin_input_copy(const char *first, bool is_read);
     bool copies_input() const { return input_.is_on(); }
     void copy_input(std::string_view handled);
+    // Returns the copied input if no row, command tag or notice for it has been passed to the client; otherwise null.
+    const InputCopy *unanswered_input() const { return unanswered_ && input_.is_on() ? &input_ : nullptr; }
     // Returns the copied input if the connection has ended before the server ran any of it; otherwise null.
-    const InputCopy *unread_input() const {
-        return (timed_out_ || has_failed_condition_) && unanswered_ && input_.is_on() ? &input_ : nullptr;
-    }
+    const InputCopy *unread_input() const { return timed_out_ || has_failed_condition_ ? unanswered_input() : nullptr; }
 
     // -- pgbalancer's own queries (own_queries.h). The receiver is never called before these functions have returned.
     void submit(OwnRequest request, OwnReceiver receiver);

@@ -20,6 +20,7 @@ char DeferredTransaction::status() const {
 void DeferredTransaction::begin(PreparedStatementRef with) {
     state_ = State::deferred;
     queried_ = false;
+    lost_primary_ = -1;
     begin_ = std::move(with);
 }
 

@@ -90,8 +90,13 @@ class DeferredTransaction {
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 
+    // The first statement was lost with the primary at this index, and waits for the next primary (server_loss.h).
+    void resend_after(int lost_primary) { lost_primary_ = static_cast<int16_t>(lost_primary); }
+    bool is_resent() const { return deferred() && lost_primary_ >= 0; }
+    int lost_primary() const { return lost_primary_; }
+
     // Most drivers send BEGIN first, so a session usually begins to wait in a deferred transaction.
-    bool can_move(bool waits) const { return none() || (waits && deferred() && !queried_ && !local_); }
+    bool can_move(bool waits) const { return none() || (waits && deferred() && !queried_ && !local_ && !is_resent()); }
     void carry(StateArchive &archive, Session &session);
 
     // -- These functions answer the client or send to the server. The functions above only keep the state.
@@ -103,6 +108,7 @@ class DeferredTransaction {
   private:
     PreparedStatementRef begin_;
     std::shared_ptr<LocalSettings> local_; // shared with the copy of the transaction in LeaseMemory
+    int16_t lost_primary_ = -1;
     State state_ = State::none;
     bool queried_ = false;
     bool bound_ = false;

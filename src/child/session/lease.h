@@ -385,6 +385,7 @@ struct Lease {
     bool used_sequence = false;      // a sequence may have been used since the last transaction boundary
     bool discards_sequences = false; // a DISCARD was sent that may still drop the session's sequence values
     bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
+    bool was_cancelled = false;      // the client has sent a cancel request
     bool waits_in_queue = false;     // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.

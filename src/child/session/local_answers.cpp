@@ -348,7 +348,8 @@ void LocalErrors::fail_message(Session &session, std::string_view sqlstate, std:
 }
 
 // Fails the message that waits for a server connection, with an error from pgbalancer instead of from a server.
-void LocalErrors::fail_waiting(Session &session, const ClientError &error) {
+void LocalErrors::fail_waiting(Session &session, const ClientError &cause) {
+    const ClientError error = session.transaction.is_resent() && cause.sqlstate != "57014" ? rollback_error() : cause;
     if (session.phase() != Phase::ready || session.buffer.empty()) {
         session.end(error);
         return;

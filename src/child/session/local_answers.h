@@ -38,7 +38,7 @@ class LocalErrors {
     void skip_to_sync(bool skip) { discarding_ = skip; }
 
     void fail_message(Session &session, std::string_view sqlstate, std::string_view message);
-    void fail_waiting(Session &session, const ClientError &error);
+    void fail_waiting(Session &session, const ClientError &cause);
     std::optional<size_t> on_message(Session &session, MessageHeader header, std::string_view data);
 
   private:

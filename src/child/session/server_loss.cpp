@@ -29,6 +29,14 @@ constexpr SentKinds kCommits = kSentEnds & ~sent_kind(StatementKind::rollback);
 
 constexpr SentKinds kAboutTransactions = kSentTraces | kSentHiddenEnd | kSentSeveral | kSentCommitsInside | kSentWrites;
 
+// What a resent statement may be and do. Users' volatile code is left out, because a rollback may not undo its work.
+constexpr SentKinds kResentKinds =
+    sent_kind(StatementKind::begin) | sent_kind(StatementKind::empty) | sent_kind(StatementKind::read) |
+    sent_kind(StatementKind::write) | sent_kind(StatementKind::show) | sent_kind(StatementKind::set_local) |
+    sent_kind(StatementKind::savepoint) | sent_kind(StatementKind::lock) | kSentTraces | kSentWrites;
+constexpr uint32_t kResentEffects =
+    kMovesSequences | kTransactionControl | kLocks | kNow | kNodeBound | kVolatile | kSetsLocally | kShowsSetting;
+
 bool writes(SentKinds sent) { return (sent & ~(kWritesNothing | kAboutTransactions)) != 0; }
 
 bool has(SentKinds sent, StatementKind kind) { return (sent & sent_kind(kind)) != 0; }
@@ -280,12 +288,30 @@ void send_owed_replies(Session &session, const ServerConnection &server, const L
     session.reply(out);
 }
 
+// Returns the session to where it was before it sent `input`.
+void take_back_input(Session &session, const ServerConnection &server, const InputCopy &input) {
+    forget_server(session);
+    session.transaction = memory_of(server).transaction_before;
+    session.buffer.stream(0, false); // a message that was being streamed is handled again from its start
+    session.buffer.put_back(input.bytes());
+}
+
+// Whether a transaction that was rolled back had only sent statements that another primary may run.
+bool may_resend(Session &session, const ServerConnection &server) {
+    const DeferredTransaction &before = memory_of(server).transaction_before;
+    const Traces &traces = session.this_lease.traces;
+    const CatalogFacts &facts = session.database().facts;
+    const bool has_seen_nothing = server.unanswered_input() != nullptr && server.transaction_status() == 'I' &&
+                                  !traces.failed() && !server.skipping();
+    const bool stays_in_transaction = !traces.has_sent(~kResentKinds) && !traces.may(~kResentEffects) &&
+                                      facts.loaded() && !facts.snapshot().reaches_other_databases;
+    return has_seen_nothing && stays_in_transaction && before.deferred() && !before.is_resent() &&
+           !session.this_lease.was_cancelled && server.node() != kPlainNode && session.worker.topology().size() > 1;
+}
+
 void on_server_lost(Session &session, const ServerConnection &server) {
     if (const InputCopy *unread = server.unread_input()) {
-        forget_server(session);
-        session.transaction = memory_of(server).transaction_before;
-        session.buffer.stream(0, false); // a message that was being streamed is handled again from its start
-        session.buffer.put_back(unread->bytes());
+        take_back_input(session, server, *unread);
         try_elsewhere(session);
         return;
     }
@@ -301,6 +327,12 @@ void on_server_lost(Session &session, const ServerConnection &server) {
            static_cast<int>(was.loss));
     if (was.loss == Loss::session) {
         end_with_server(session, was.several);
+        return;
+    }
+    if (was.loss == Loss::rolled_back && owed.any && may_resend(session, server)) {
+        take_back_input(session, server, *server.unanswered_input());
+        session.transaction.resend_after(server.node());
+        session.repeat_server_request(false);
         return;
     }
     if (was.loss == Loss::unknown) {
@@ -418,6 +450,25 @@ void Session::on_server_closed(ServerConnection &server, std::string_view why) {
     end_with(why);
 }
 
+bool confirm_resend(Session &session) {
+    if (session.primary() != session.transaction.lost_primary()) {
+        return true;
+    }
+    // The pool may not have noticed yet that this connection is dead too.
+    run_own_query(session, {.sql = "SELECT"}, [](Session &same, OwnAnswer &) {
+        report_settings(same);
+        same.end_lease(Session::LeaseEnd::finished);
+        same.worker.shared().pool_wait(same.pool()->row()).count_error("08006", kPlainNode);
+        same.errors.fail_waiting(same, rollback_error());
+    });
+    return false;
+}
+
+ClientError rollback_error() {
+    return {"40001", "transaction was rolled back because the server connection was lost",
+            "Nothing in the transaction was committed.", "Retry the transaction."};
+}
+
 void append_loss(Session &session, std::string &out, Loss loss) {
     session.worker.counters().count_error(loss == Loss::unknown ? "08007" : loss == Loss::aborted ? "25P02" : "40001");
     if (loss != Loss::aborted) {
@@ -433,10 +484,7 @@ void append_loss(Session &session, std::string &out, Loss loss) {
         append_error(out, "ERROR", "25P02",
                      "current transaction is aborted, commands ignored until end of transaction block");
         break;
-    default:
-        append_error(out, "ERROR", "40001", "transaction was rolled back because the server connection was lost",
-                     "Nothing in the transaction was committed.", "Retry the transaction.");
-        break;
+    default: append_error(out, "ERROR", rollback_error()); break;
     }
 }
 

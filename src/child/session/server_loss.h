@@ -8,6 +8,10 @@
 // batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits no reply gets the error with its next
 // statement (DeferredTransaction::State::lost). Messages that were not sent yet stay in the buffer and are handled
 // normally.
+//
+// A transaction's first statement is *resent* if the client has received nothing of its answer, and it cannot have
+// committed or acted outside the database. The transaction becomes deferred again, and waits for a server connection.
+// The statement may have crashed the server, so it is resent only once, and only to another primary.
 #pragma once
 
 #include "child/server/borrower.h"
@@ -83,5 +87,10 @@ enum class Loss : uint8_t {
 
 [[nodiscard]] Loss decide_loss(const LossView &view);
 void append_loss(Session &session, std::string &out, Loss loss);
+ClientError rollback_error(); // for Loss::rolled_back
+
+// Called when a session with a statement to resend has a server connection. Returns true if the primary has changed.
+// Otherwise the session waits: the statement fails if the server answers, and is handled again if not.
+[[gnu::cold]] bool confirm_resend(Session &session);
 
 } // namespace pgbalancer

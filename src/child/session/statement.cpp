@@ -327,6 +327,9 @@ bool Session::lease(std::string_view data) {
     if (server_ == nullptr && !request_server()) {
         return false;
     }
+    if (transaction.is_resent() && !confirm_resend(*this)) [[unlikely]] {
+        return false;
+    }
     if (node_choice.is_chosen()) {
         server_->begin_read(data.substr(0, node_choice.left()));
         node_choice.begin_read();
@@ -336,7 +339,7 @@ bool Session::lease(std::string_view data) {
     if (kept > 0) {
         server_->keep_read(data.substr(0, kept));
     }
-    if (server_->may_time_out() && !node_choice.is_read()) {
+    if (server_->wants_input_copy() && !node_choice.is_read()) {
         server_->begin_input_copy(data.data(), kept > 0);
         memory_of(*server_).transaction_before = transaction;
     }
@@ -381,6 +384,9 @@ void Session::attach(ServerConnection &server) {
     }
     memory_of(server).log.begin_lease();
     server.lease_to(*this);
+    if (transaction.deferred() && worker.topology().size() > 1) {
+        server.want_input_copy(); // for another primary, if this one is lost
+    }
     count_wait();
     this_lease.seen_definitions = database().seen_definitions();
     bump(worker.counters().active_connections);

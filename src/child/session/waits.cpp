@@ -133,6 +133,7 @@ bool Session::may_start() {
 
 bool Session::cancel(const CancelSender &sender) {
     bump(worker.counters().cancels);
+    this_lease.was_cancelled = server_ != nullptr;
     if (waits_with<&WaitRules::cancel, WaitRules::Cancel::fails>() && phase_ == Phase::ready) {
         give_up_waiting({"57014", "canceling statement due to user request"});
         return false;

@@ -313,7 +313,7 @@ void apply_settings(Session &session, bool deallocate) {
     // idle_session_timeout: the connection's time in the pool must not count against the client.
     const bool asks =
         session.phase() == Phase::login && (session.worker.pools().replacements().predates_config_reload(server) ||
-                                            (session.pins() != kNotPinned && server.may_time_out()));
+                                            (session.pins() != kNotPinned && server.wants_input_copy()));
     if (server.settings() == session.settings.now() && !asks && !deallocate) {
         report_settings(session);
         return;

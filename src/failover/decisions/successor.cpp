@@ -315,6 +315,11 @@ class SuccessorChoice {
         if (std::ranges::any_of(candidates_, keeps_up)) {
             decide_by("keeps up with replay", keeps_up, [](const Candidate &) { return "the standby's replay lags"; });
         }
+        const auto priority_of = [](const Candidate &c) { return c.facts->priority; };
+        const int priority = priority_of(*std::ranges::max_element(candidates_, {}, priority_of));
+        decide_by(
+            "has the higher failover_priority", [&](const Candidate &c) { return priority_of(c) == priority; },
+            [](const Candidate &) { return "another standby has as much WAL and a higher failover_priority"; });
         const auto weight_of = [](const Candidate &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(candidates_, {}, weight_of));
         decide_by(
@@ -450,6 +455,7 @@ NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig
             .status = snapshot.status,
             .role = snapshot.role,
             .weight = snapshot.weight,
+            .priority = backend.tags.failover_priority(),
             .allowed = backend.allow_to_failover && !snapshot.many_servers,
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),

@@ -29,6 +29,7 @@ struct NodeFacts {
     NodeStatus status = NodeStatus::up;
     NodeRole role = NodeRole::standby;
     double weight = 0;
+    int priority = 1;        // the tag failover_priority
     bool allowed = true;     // backend_flagN allows a failover
     bool nofailover = false; // nofailover and nosync are tags from backend_tagsN
     bool nosync = false;
