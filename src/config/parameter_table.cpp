@@ -859,7 +859,8 @@ constexpr Parameter kTable[] = {
      "pgbalancer writes this password into the standby's primary_conninfo."},
     {"use_slots", failover, BoolType{&Config::use_slots}, kReload,
      "Keeps WAL for each node in a replication slot, which follows promotions.",
-     "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser."},
+     "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "
+     "The parameter has no effect with backend_discovery."},
     {"failover_command", failover, TextType{&Config::failover_command, TextKind::command}, kGuardedReload,
      "Command that promotes a standby in a failover or a switchover.",
      "If empty, pgbalancer promotes through SQL. %m %H %r %R are the standby's node number, host, port and data directory. %d %h %p %D "

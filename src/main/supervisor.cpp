@@ -86,6 +86,7 @@ int Supervisor::run() {
             save_state();
         }
         event_command_.check();
+        slots_.check(!stopping_ && !operations_.running());
     }
     save_state();
     return exit_code_;

@@ -15,6 +15,7 @@
 #include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/scheduler.h"
+#include "main/operations/slot_keeper.h"
 #include "main/process/child_policy.h"
 #include "main/process/child_process.h"
 #include "main/process/daemon.h"
@@ -177,6 +178,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     PasswordService passwords_;
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
     EventCommand event_command_{parts_.title, config_, shared_};
+    SlotKeeper slots_{parts_.title, config_, shared_, watch_};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;

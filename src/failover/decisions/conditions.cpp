@@ -346,6 +346,21 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersKeepingWal,
      .warning = true,
      .problem = rewind_would_lack_wal},
+    // For use_slots. The pattern in these queries is kNodeSlotPrefix.
+    {.name = "slot_limit", .query = "current_setting('max_slot_wal_keep_size')"},
+    {.name = "room_for_slots",
+     .query = "SELECT current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots "
+              "WHERE slot_name !~ '^pgbalancer_node_'",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = cannot_keep_node_slots},
+    {.name = "filling_slots",
+     .query = "SELECT string_agg(slot_name, chr(10)) FROM pg_replication_slots WHERE slot_name ~ '^pgbalancer_node_' "
+              "AND safe_wal_size < pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 2",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = nears_slot_limit,
+     .hint = "start, recover or remove the node, or raise the limit"},
     // The five largest slots that hold more WAL than the server would have anyway. A standby's copies of failover slots
     // are never active. The row is costly, because its message changes with each answer, and is then logged again.
     {.name = "unused_slots",

@@ -1,6 +1,7 @@
 // replication_conditions.cpp: the conditions of streaming replication: whether standbys can follow a primary, confirm
 // its commits, and find its WAL after an absence. Their queries and hints are in kConditions (conditions.cpp).
 #include "failover/decisions/checked_node.h"
+#include "failover/node_slots.h"
 #include "failover/successor.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
@@ -215,7 +216,10 @@ namespace {
 constexpr std::string_view kKeepWalHint =
     "on every server, run ALTER SYSTEM SET wal_keep_size = '1GB', then SELECT pg_reload_conf()";
 
-bool keeps_no_wal(const CheckedNode &node) { return node.answer("wal_keep_size") == "0"; }
+bool keeps_no_wal(const CheckedNode &node) {
+    return node.answer("wal_keep_size") == "0" &&
+           (!keeps_node_slots(node.cluster.config) || !cannot_keep_node_slots(node).empty());
+}
 
 // Returns true if the standby has neither a slot nor an archive, and streams from a server that keeps no WAL.
 bool would_lose_wal(const CheckedNode &standby) {
@@ -255,13 +259,46 @@ std::string has_unused_slots(const CheckedNode &subject) {
     std::vector<std::string> drops;
     for (std::string_view rest = subject.answer("unused_slots"); !rest.empty();) {
         const std::string_view name = take_until(rest, ' ');
-        slots.push_back(fmt::format("{} holds {}", name, take_until(rest, '\n')));
+        const std::string_view size = take_until(rest, '\n');
+        if (keeps_node_slots(subject.cluster.config) && name.starts_with(kNodeSlotPrefix)) {
+            continue;
+        }
+        slots.push_back(fmt::format("{} holds {}", name, size));
         drops.push_back(fmt::format("pg_drop_replication_slot({})", sql_literal(name)));
     }
     return slots.empty() ? ""
                          : fmt::format("the WAL of unused replication slots can fill the disk: {}\tif no standby or "
                                        "subscriber will need them, run SELECT {}",
                                        fmt::join(slots, ", "), fmt::join(drops, ", "));
+}
+
+std::string cannot_keep_node_slots(const CheckedNode &subject) {
+    if (!keeps_node_slots(subject.cluster.config) || !subject.has_answer("room_for_slots")) {
+        return {};
+    }
+    if (subject.answer("slot_limit") == "-1") {
+        return "use_slots keeps no WAL on this server, because a lost standby could fill its disk\ton every server, "
+               "run "
+               "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB' or what the disk can spare, then SELECT "
+               "pg_reload_conf()";
+    }
+    const size_t needed = subject.all_nodes().size();
+    const auto room = number_or_zero<size_t>(subject.answer("room_for_slots"));
+    return room < needed
+               ? fmt::format("use_slots needs {} replication slots on this server\traise max_replication_slots "
+                             "by {} and restart the server",
+                             needed, needed - room)
+               : "";
+}
+
+std::string nears_slot_limit(const CheckedNode &subject) {
+    const CheckedNode primary = subject.primary();
+    return subject.node != primary.node && std::ranges::count(lines_of_answer(primary.answer("filling_slots")),
+                                                              node_slot_name(subject.backend())) > 0
+               ? fmt::format("this node's slot holds more than half of the primary's max_slot_wal_keep_size ({}); "
+                             "beyond that limit, the node needs a new base backup",
+                             primary.answer("slot_limit"))
+               : "";
 }
 
 // ---- Stopping a standby ----

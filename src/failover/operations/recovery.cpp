@@ -1,4 +1,5 @@
 // recovery.cpp: makes a server a standby of the current primary again, with recovery_command if necessary.
+#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 
 #include "failover/commands.h"
@@ -151,6 +152,9 @@ class Recovery {
                 return row.error();
             }
             slot_ = row->front().empty() ? startup_slot_ : row->front();
+        }
+        if (slot_->empty() || slot_->starts_with(kNodeSlotPrefix)) {
+            slot_ = node_slot_on(op_, node_, primary_);
         }
         slot_ = provide_slot(op_, node_, primary_, *slot_, HoldWal::now);
         if (Status set = set_slot(op_, node_, *slot_); !set) {

@@ -1,6 +1,7 @@
 // replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 
 #include <algorithm>
@@ -183,6 +184,9 @@ Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int s
     if (!own) {
         return own.error();
     }
+    if (std::string kept = node_slot_on(op, primary, successor); own->front().empty() && !kept.empty()) {
+        return kept;
+    }
     return own->front().empty() ? slot_name(op, successor) : Result<std::string>(own->front());
 }
 
@@ -237,6 +241,9 @@ void clean_up_slots(RunningOperation &op, int primary) {
             kSlotsTime);
         for (const auto &slot : idle ? *idle : Rows()) {
             const std::string &name = slot[0];
+            if (keeps_node_slots(op.config) && name.starts_with(kNodeSlotPrefix)) {
+                continue;
+            }
             if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
                 drop_idle_slots(op, standby.node, "slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {

@@ -223,7 +223,7 @@ void reenable_restore_command(RunningOperation &op, int node);
 Result<std::string> slot_name(RunningOperation &op, int node);
 // Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, if that
 // is set and the primary has no slot of that name. Otherwise it is the successor's primary_slot_name, which the
-// successor no longer needs.
+// successor no longer needs. With use_slots, its node slot comes before the successor's.
 Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int successor);
 
 enum class HoldWal : bool { when_used, now };
@@ -247,6 +247,11 @@ void clean_up_slots(RunningOperation &op, int primary);
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout);
+
+// ---- node_slots.cpp ----
+
+// Returns the slot that use_slots keeps for `node` on `source`, or an empty name if there is none.
+std::string node_slot_on(RunningOperation &op, int node, int source);
 
 // ---- open_transactions.cpp: the transactions that delay a switchover or a restart ----
 

@@ -1,0 +1,40 @@
+// node_slots.h: use_slots. Every server has one physical replication slot for each node, called a node slot.
+//
+// A standby streams through its slot on the primary. All other node slots are idle, and are advanced in *rounds* to the
+// oldest WAL that their node needs. So a promoted standby already keeps the WAL for the other nodes, even those that
+// are down. The primary's own slot stays at the last checkpoint that the standbys have, where pg_rewind would begin.
+//
+// A round stores nothing, and may be interrupted at any point.
+#pragma once
+
+#include "config/config.h"
+#include "failover/operation.h"
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+inline constexpr std::string_view kNodeSlotPrefix = "pgbalancer_node_";
+
+inline std::string node_slot_name(const BackendConfig &node) {
+    return std::string(kNodeSlotPrefix) + std::to_string(node.id);
+}
+
+// Another tool manages discovered servers.
+inline bool keeps_node_slots(const Config &config) { return config.use_slots && config.backend_discovery.empty(); }
+
+// The exit code of a round's process.
+enum class SlotRound : uint8_t {
+    settled,
+    failed,
+    changed, // slots were created, dropped or assigned, so the next round may have more to do
+    removed, // use_slots is off, and no node slot is left
+};
+
+// Runs one round, and blocks. `context.operation.node` is the primary. Without use_slots, the round removes the node
+// slots. If `previous` has failed, errors are not logged as warnings again.
+SlotRound run_slot_round(OperationContext context, SlotRound previous);
+
+} // namespace pgbalancer
