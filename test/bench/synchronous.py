@@ -69,7 +69,7 @@ class Site:
 def start_pgbalancer(session: SessionDirectory, stack: contextlib.ExitStack) -> Site:
     cluster = MovingCluster(session, standbys=1, max_slot_wal_keep_size="10GB")
     stack.callback(cluster.stop)
-    settings = ADMIN | data_directories(cluster) | {"demote_command": installed("demote_command"), "health_check_period": None}
+    settings: dict = ADMIN | data_directories(cluster) | {"demote_command": installed("demote_command"), "health_check_period": None}
     balancer = PgBalancer(session, cluster, synchronous_mode="on", use_slots="on", **settings)
     stack.callback(balancer.stop)
 

@@ -292,12 +292,12 @@ std::string cannot_keep_node_slots(const CheckedNode &subject) {
 }
 
 std::string nears_slot_limit(const CheckedNode &subject) {
-    const CheckedNode primary = subject.primary();
-    return subject.node != primary.node && std::ranges::count(lines_of_answer(primary.answer("filling_slots")),
-                                                              node_slot_name(subject.backend())) > 0
-               ? fmt::format("this node's slot holds more than half of the primary's max_slot_wal_keep_size ({}); "
-                             "beyond that limit, the node needs a new base backup",
-                             primary.answer("slot_limit"))
+    std::vector<std::string> slots = lines_of_answer(subject.answer("filling_slots"));
+    std::erase(slots, node_slot_name(subject.backend()));
+    return subject.is_primary() && !slots.empty()
+               ? fmt::format("these slots hold more than half of max_slot_wal_keep_size ({}), beyond which their "
+                             "nodes need a new base backup: {}",
+                             subject.answer("slot_limit"), fmt::join(slots, ", "))
                : "";
 }
 

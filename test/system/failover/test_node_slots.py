@@ -102,7 +102,7 @@ def test_a_lost_standby_cannot_fill_the_disk(moving, guard):
     await_all_slots(moving, 0)
     moving.nodes[2].stop()
     write_segments(primary, 6)
-    await_condition(lambda: "more than half of the primary's max_slot_wal_keep_size" in balancer.log_text(), 30)
+    await_condition(lambda: "need a new base backup: pgbalancer_node_2" in balancer.log_text(), 30)
     status = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = 'pgbalancer_node_2'"
     assert primary.scalar(status) == "reserved"
     write_segments(primary, 5)

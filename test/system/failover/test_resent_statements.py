@@ -59,7 +59,7 @@ def test_first_statements_run_exactly_once(moving, guard, stack, how):
     balancer = guard(**SETTINGS, backend_port0=port, backend_replication_port0=primary.port)
     cases = [
         (["BEGIN"], frontend.query(INSERT.format(0)), "C T"),
-        ([], frontend.query("BEGIN; " + INSERT.format(1)), "CC T"),
+        (["SET search_path = public", "BEGIN"], frontend.query(INSERT.format(1)), "C T"),
         (["SET work_mem = '7MB'", "BEGIN ISOLATION LEVEL REPEATABLE READ"], frontend.query(INSERT.format(2) + " RETURNING id"), "TDC T"),
         (["BEGIN"], frontend.parse("named", INSERT.format("$1")) + frontend.bind("", "named", [b"3"]) + frontend.execute()
          + frontend.sync(), "12C T"),
