@@ -85,6 +85,8 @@ int Supervisor::run() {
         if (std::exchange(saved_operation_, shared_.last_operation()) != shared_.last_operation()) {
             save_state();
         }
+        event_command_.check();
+        slots_.check(!stopping_ && !operations_.running());
     }
     save_state();
     return exit_code_;
