@@ -112,10 +112,10 @@ class SuccessorChoice {
             const bool may_be_recovered =
                 node.answered && node.reported.in_recovery && node.reported.timeline == rules_.accepted.timeline;
             const bool is_ours = (!node.diverged || may_be_recovered) && !(node.answered && is_foreign(node, rules_));
-            if ((node.synchronous || may_hold_commits(node)) && is_ours) {
+            if ((node.synchronous || may_hold_commits(node) || is_demoted(node)) && is_ours) {
                 note_holder(node);
             }
-            if (node.node != rules_.old_primary) {
+            if (node.node != rules_.old_primary || is_demoted(node)) {
                 assess(node);
             }
         }
@@ -163,10 +163,16 @@ class SuccessorChoice {
     }
     bool knows_synchronous_standbys() const { return std::ranges::none_of(nodes_, &NodeFacts::maybe_synchronous); }
 
+    // An interrupted switchover can leave the last primary as a standby, with every commit that it has acknowledged.
+    bool is_demoted(const NodeFacts &node) const {
+        return node.wrote_last && node.id == rules_.accepted.writer && node.answered && node.reported.in_recovery &&
+               relate(rules_.accepted, history_of(node)) == Relation::has_everything;
+    }
+
     void note_holder(const NodeFacts &node) {
         CommitHolder holder{.facts = &node};
         // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
-        const bool answered = node.answered && node.node != rules_.old_primary;
+        const bool answered = node.answered && (node.node != rules_.old_primary || is_demoted(node));
         holder.reports_less = answered && received_by(node) < node.former_lsn;
         if (answered && !node.reported.may_have_more) {
             // A node that was set back may have had the last commits, unless the primary has outlived it.
@@ -553,6 +559,7 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     const CommitHolders holders = commit_holders(shared);
     facts.maybe_synchronous = holders.is_unknown;
     facts.synchronous = holders.nodes[node];
+    facts.wrote_last = holders.needs_proof && node == shared.former_primary() && facts.role == NodeRole::standby;
     facts.lags = !shared.lag_remark(node).empty();
     if (NodeObservation seen; shared.read_observation(node, seen)) {
         facts.forks = seen.forks;

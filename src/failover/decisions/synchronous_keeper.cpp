@@ -10,6 +10,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kSamplePeriodUs = 200'000;
+constexpr int64_t kAlertUs = 300'000; // after a node has changed, samples follow each other at once for this long
 
 } // namespace
 
@@ -36,12 +37,14 @@ bool SynchronousKeeper::begin_sample(int64_t now_us) {
         return false;
     }
     const uint64_t generation = shared_.nodes_generation();
-    if (record.revision == revision_ && generation == nodes_generation_ && !policy_.findings().is_changing &&
+    if (std::exchange(nodes_generation_, generation) != generation) {
+        nodes_changed_us_ = now_us;
+    }
+    if (record.revision == revision_ && now_us - nodes_changed_us_ >= kAlertUs && !policy_.findings().is_changing &&
         now_us - sampled_us_ < kSamplePeriodUs) {
         return false;
     }
     revision_ = record.revision;
-    nodes_generation_ = generation;
     sampled_us_ = now_us;
     return true;
 }
@@ -102,7 +105,7 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
                        .name = is_named_by_record ? listed.names.front() : streaming_name(backend, answers),
                        .is_up = is_standby && is_sound && (seen.receiving || position.timeline != 0),
                        .is_lost = seen.outcome == CheckOutcome::failed || seen.outcome == CheckOutcome::starting,
-                       .is_leaving = is_taken_out(known.status),
+                       .is_leaving = is_taken_out(known.status) || seen.outcome == CheckOutcome::starting,
                        .nosync = backend.tags.nosync(),
                        .nofailover = backend.tags.nofailover() || !backend.allow_to_failover});
     }
@@ -111,7 +114,7 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
 
 void SynchronousKeeper::report(int64_t now_us) {
     const SynchronousPolicy::Findings &found = policy_.findings();
-    if (found.foreign_list) {
+    if (found.foreign_list && *found.foreign_list != kAwaitNoStandby) {
         log_at(LogLevel::warning,
                "the primary's synchronous_standby_names was changed to '{}' outside pgbalancer; synchronous_mode "
                "overrides that",

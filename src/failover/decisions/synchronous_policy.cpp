@@ -65,7 +65,20 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     was_loaded_ = true;
     SynchronousPromise promise = input.stored;
     promise.holders = prove(input);
-    return {.kind = promise == input.stored ? SynchronousStep::wait : SynchronousStep::record, .promise = promise};
+    if (promise != input.stored) {
+        return {.kind = SynchronousStep::record, .promise = promise};
+    }
+    return {.kind = awaits_reply(sample) ? SynchronousStep::write : SynchronousStep::wait};
+}
+
+// PostgreSQL releases waiting commits only when a standby replies. A newly listed standby that already has their WAL
+// would not reply until wal_receiver_status_interval has passed.
+bool SynchronousPolicy::awaits_reply(const PrimarySample &sample) {
+    const auto level = std::ranges::count_if(sample.senders, [&](const PrimarySample::Sender &sender) {
+        return sender.priority > 0 && sender.flushed_lsn == sample.flushed_lsn;
+    });
+    const bool waits = sample.commits_wait && level > 0 && level >= parse_synchronous_names(sample.list).needed;
+    return std::exchange(awaited_lsn_, waits ? sample.flushed_lsn : 0) == sample.flushed_lsn && waits;
 }
 
 // ---- Choosing the standbys ----

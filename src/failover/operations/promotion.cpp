@@ -117,7 +117,8 @@ Succession survey_standbys(RunningOperation &op, bool is_switchover) {
             facts.synchronous || (facts.maybe_synchronous && !is_switchover && facts.status != NodeStatus::removed);
         const bool may_be_promoting = facts.id == op.shared.accepted_history().successor &&
                                       facts.status != NodeStatus::down && facts.status != NodeStatus::removed;
-        if (node != op.operation.old_primary && (is_candidate(facts) || may_have_commits || may_be_promoting)) {
+        if ((node != op.operation.old_primary || facts.wrote_last) &&
+            (is_candidate(facts) || may_have_commits || may_be_promoting)) {
             asked.push_back(node);
         }
     }

@@ -30,13 +30,13 @@ WITH files AS MATERIALIZED (
   SELECT (array_agg(setting ORDER BY seqno DESC) FILTER (WHERE lower(name) = 'synchronous_standby_names'))[1] AS list,
     bool_or(name IS NULL OR error = 'unrecognized configuration parameter') AS broken FROM pg_file_settings),
 activity AS MATERIALIZED (
-  SELECT bool_or(wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay') OR
-                 wait_event = 'SyncRep' AND wait_event_type = 'IPC') AS is_current,
+  SELECT bool_or(wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')) AS is_current,
+    bool_or(wait_event = 'SyncRep' AND wait_event_type = 'IPC') AS commits_wait,
     count(pg_terminate_backend(pid)) FILTER (
       WHERE application_name = current_setting('application_name') AND pid <> pg_backend_pid()) > 0 AS has_rivals
   FROM pg_stat_get_activity(NULL))
 SELECT current_setting('synchronous_standby_names'), files.list, files.broken,
-  current_setting('allow_alter_system', true), is_current, has_rivals,
+  current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals,
   r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority, r.flush_lsn,
   pg_current_wal_flush_lsn()
 FROM files, activity LEFT JOIN pg_stat_replication r ON true)sql";
@@ -47,6 +47,7 @@ enum class SampleColumn : uint8_t {
     broken_files,
     allow_alter_system,
     is_current,
+    commits_wait,
     has_rivals,
     pid,
     name,
@@ -69,7 +70,8 @@ std::optional<PrimarySample> parse_sample(const PGresult &result) {
     PrimarySample sample{.time_us = monotonic_now_us(),
                          .list = text(list),
                          .in_files = text(is_broken ? list : in_files),
-                         .checkpointer_is_current = text(is_current) == "t",
+                         .checkpointer_is_current = text(is_current) == "t" || text(commits_wait) == "t",
+                         .commits_wait = text(commits_wait) == "t",
                          .has_rivals = text(has_rivals) != "f",
                          .obstacle = is_broken ? "the primary's configuration files have an error"
                                      : text(allow_alter_system) == "off" ? "allow_alter_system is off"
@@ -122,13 +124,7 @@ void SynchronousSession::poll() {
         retry_at_ = 0ns;
     }
     if (node >= 0 && primary_.is_closed() && monotonic_now() >= retry_at_) {
-        primary_.open(target_of(node), deadline(), [this] {
-            primary_.query(kPrepareSample, deadline(), [this](const PGresult &result) {
-                if (PQresultStatus(&result) != PGRES_COMMAND_OK || !primary_.is_idle()) {
-                    fail(result_error(result));
-                }
-            });
-        });
+        primary_.open(target_of(node), deadline(), [this] { execute(kPrepareSample); });
     } else if (primary_.is_idle() && standbys_.empty() && keeper_.begin_sample(monotonic_now_us())) {
         if (primary_.is_superuser()) {
             primary_.run_prepared("pgbalancer_synchronous", deadline(),
@@ -155,6 +151,7 @@ void SynchronousSession::take(const PrimarySample &sample) {
     case SynchronousStep::set:
         alter("ALTER SYSTEM SET synchronous_standby_names = " + sql_literal(step.promise.list.view()));
         break;
+    case SynchronousStep::write: execute("SELECT pg_catalog.txid_current()"); break;
     case SynchronousStep::reset:
         alter(kResetList);
         for (int node = 0; node < std::ssize(config_.backends); node++) {
@@ -164,18 +161,19 @@ void SynchronousSession::take(const PrimarySample &sample) {
     }
 }
 
-void SynchronousSession::alter(const std::string &statement) {
-    primary_.query(statement, deadline(), [this](const PGresult &altered) {
-        if (PQresultStatus(&altered) != PGRES_COMMAND_OK || !primary_.is_idle()) {
-            fail(result_error(altered));
-            return;
+void SynchronousSession::execute(const std::string &statement, std::function<void()> then) {
+    primary_.query(statement, deadline(), [this, then = std::move(then)](const PGresult &result) {
+        const ExecStatusType status = PQresultStatus(&result);
+        if ((status != PGRES_COMMAND_OK && status != PGRES_TUPLES_OK) || !primary_.is_idle()) {
+            fail(result_error(result));
+        } else if (then) {
+            then();
         }
-        primary_.query(kReloadList, deadline(), [this](const PGresult &reloaded) {
-            if (PQresultStatus(&reloaded) != PGRES_TUPLES_OK || !primary_.is_idle()) {
-                fail(result_error(reloaded));
-            }
-        });
     });
+}
+
+void SynchronousSession::alter(const std::string &statement) {
+    execute(statement, [this] { execute(kReloadList); });
 }
 
 // A former primary or a base backup still has a list, which would take effect with a promotion.

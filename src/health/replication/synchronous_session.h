@@ -27,6 +27,7 @@ class SynchronousSession {
     NodeConnection::Deadline deadline() const;
     void on_sample(const PGresult &result);
     void take(const PrimarySample &sample);
+    void execute(const std::string &statement, std::function<void()> then = {});
     void alter(const std::string &statement);
     void reset_standby(int node);
     void fail(const std::string &error);

@@ -35,6 +35,7 @@ struct NodeFacts {
     bool nosync = false;
     bool synchronous = false;       // the node is a synchronous standby, or may be the only one with some commits
     bool maybe_synchronous = false; // the synchronous standbys are not known, so the node counts as one
+    bool wrote_last = false;        // with synchronous_mode: the node was the last primary, and is now a standby
     bool refuses_logins = false;
     bool diverged = false;   // the node has diverged from the primary's history, now or earlier
     bool missed_wal = false; // for this field and the next, see NodeSnapshot

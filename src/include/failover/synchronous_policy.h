@@ -42,7 +42,8 @@ struct PrimarySample {
     // Commits begin to wait only when the checkpointer has loaded a list, which a checkpoint can delay. True if the
     // checkpointer is at a point where it loads the configuration, or if a commit is seen to wait.
     bool checkpointer_is_current = false;
-    bool has_rivals = false; // sessions of other keepers existed, and were told to end
+    bool commits_wait = false; // a commit waits for a standby
+    bool has_rivals = false;   // sessions of other keepers existed, and were told to end
     std::vector<Sender> senders = {};
     uint64_t flushed_lsn = 0;  // read after the senders
     std::string obstacle = {}; // why the list cannot be set at this server; empty if it can
@@ -55,7 +56,7 @@ struct StandbyFacts {
     std::string name = {};   // the application_name under which it streams
     bool is_up = true;       // it answers as a standby on the primary's history, and receives WAL
     bool is_lost = false;    // it has not answered its last health check
-    bool is_leaving = false; // it is drained, detached or about to be restarted
+    bool is_leaving = false; // it is drained, detached or about to stop
     bool nosync = false;
     bool nofailover = false; // by its tag or by its flag
 };
@@ -66,6 +67,7 @@ struct SynchronousStep {
         record, // have the supervisor store `promise`
         set,    // ALTER SYSTEM SET synchronous_standby_names to `promise.list` at the primary, and reload it
         reset,  // ALTER SYSTEM RESET and reload, at the primary and then at each standby that answers
+        write,  // write any WAL, so that the standbys reply
     };
     Kind kind = wait;
     SynchronousPromise promise = {};
@@ -108,6 +110,7 @@ class SynchronousPolicy {
     void observe(const Input &input, const StandbyFacts &standby);
     std::vector<std::string> choose(const Input &input) const;
     std::string wanted_list(const Input &input) const;
+    bool awaits_reply(const PrimarySample &sample);
     NodeSet prove(const Input &input);
     void find_releasable(const Input &input, const std::string &wanted);
     SynchronousStep announce(const std::string &list);
@@ -119,7 +122,8 @@ class SynchronousPolicy {
     std::optional<int64_t> set_us_; // when the stored list was set
     bool is_overdue_ = false;       // the server has not loaded that list in time
     bool was_reset_ = false;
-    bool was_loaded_ = false;            // the stored list has been seen at the server
+    uint64_t awaited_lsn_ = 0; // at the last sample, commits waited although the standbys had all WAL up to here
+    bool was_loaded_ = false;  // the stored list has been seen at the server
     std::optional<int64_t> in_force_us_; // when that list was first seen to be in force
     uint64_t barrier_lsn_ = 0;           // later commits have waited for that list; 0 = not known yet
 };
@@ -153,6 +157,7 @@ class SynchronousKeeper {
     int server_ = -1;
     uint64_t nodes_generation_ = 0;
     int64_t sampled_us_ = 0;
+    int64_t nodes_changed_us_ = 0;
 };
 
 } // namespace pgbalancer

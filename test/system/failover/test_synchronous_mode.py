@@ -117,7 +117,7 @@ def test_a_failover_keeps_every_commit_and_replaces_the_inherited_list(moving, g
 
 @two_servers
 def test_a_released_standby_is_not_promoted_even_after_a_crash_of_pgbalancer(moving, guard):
-    balancer = guard(synchronous_mode="on")
+    balancer = guard(synchronous_mode="on", startup_grace=1)
     await_holders(balancer, 1)
     end(moving.nodes[1], signal.SIGKILL)
     assert writes(balancer)
@@ -134,7 +134,7 @@ def test_a_released_standby_is_not_promoted_even_after_a_crash_of_pgbalancer(mov
 
 @two_servers
 def test_the_record_permits_a_failover_after_a_crash_of_pgbalancer(moving, guard):
-    balancer = guard(synchronous_mode="on")
+    balancer = guard(synchronous_mode="on", startup_grace=1)
     await_condition(lambda: json.loads((balancer.directory / "pgbalancer.state").read_text())["synchronous"]["holders"])
     balancer.kill()
     moving.primary.query("INSERT INTO written VALUES (1)")
@@ -142,6 +142,19 @@ def test_the_record_permits_a_failover_after_a_crash_of_pgbalancer(moving, guard
     balancer.launch()
     assert await_outcome(balancer, "failover").startswith("succeeded")
     assert writes(balancer) and moving.await_same_rows("written") == 2
+
+
+@two_servers
+def test_a_primary_that_returns_as_a_standby_has_every_commit(moving, guard):
+    """As after a switchover that was interrupted while no standby was synchronous."""
+    balancer = guard(synchronous_mode="on", backend_tags1="nosync=true", startup_grace=1)
+    configure(moving.primary, "primary_conninfo", f"host={moving.nodes[1].host} port={moving.nodes[1].port} user=postgres")
+    assert writes(balancer)
+    end(moving.primary, signal.SIGINT)
+    (moving.primary.data / "standby.signal").touch()
+    moving.primary.start()
+    await_writes(balancer)
+    assert moving.await_same_rows("written", 30) == 2
 
 
 @two_servers
