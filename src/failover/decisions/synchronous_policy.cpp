@@ -56,7 +56,10 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     if (!is_loaded && (was_loaded_ || input.stored.holders.any())) {
         findings_.foreign_list = sample.list != stored ? sample.list : sample.in_files;
     }
-    if (wanted != stored || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
+    // The last answer of a crashing primary may already lack a sender. That must not cost the failover its holders.
+    const bool is_confirmed = std::exchange(wanted_change_, wanted != stored) || input.stored.holders.none();
+    findings_.is_changing = wanted_change_;
+    if ((wanted_change_ && is_confirmed) || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
         return announce(wanted);
     }
     if (!is_loaded) {

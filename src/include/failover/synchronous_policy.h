@@ -121,6 +121,7 @@ class SynchronousPolicy {
     Findings findings_;
     std::optional<int64_t> set_us_; // when the stored list was set
     bool is_overdue_ = false;       // the server has not loaded that list in time
+    bool wanted_change_ = false;    // the last sample called for another list
     bool was_reset_ = false;
     uint64_t awaited_lsn_ = 0; // at the last sample, commits waited although the standbys had all WAL up to here
     bool was_loaded_ = false;  // the stored list has been seen at the server

@@ -59,6 +59,8 @@ def test_a_new_leader_knows_that_the_primary_has_committed_alone(moving, peers):
         await_obstacle(balancer, "without a synchronous standby")
     moving.primary.start()
     await_holder(peers.running()[0])
+    leader.start()
+    peers.await_votes()
     ctl(peers.running()[0], "set", "synchronous_mode=off")
     await_condition(lambda: listed(moving.primary) == "")
 

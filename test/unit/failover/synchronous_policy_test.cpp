@@ -84,6 +84,7 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
         {"nothing is written", [](Scene &) {}, "", 100},
         {"a short stall", stall},
         {"a long stall", stall, kToOther, 20},
+        {"one answer without its sender", [](Scene &s) { s.sample.senders.erase(s.sample.senders.begin()); }, "", 1},
         {"a drain", [](Scene &s) { s.standbys[0].is_leaving = true; }, kToOther},
         {"nosync", [](Scene &s) { s.standbys[0].nosync = true; }, kToOther},
         {"nofailover", [](Scene &s) { s.standbys[0].nofailover = true; }, kToOther},
