@@ -45,7 +45,7 @@ void run_random_schedules(bool is_managed, unsigned usual_count) {
     const int count = static_cast<int>(from_environment("SIMULATION_SCHEDULES", usual_count));
     const bool shows = from_environment("SIMULATION_SHOWS", 0) != 0;
     if (!is_wanted(mode)) {
-        skip();
+        return;
     }
     Totals totals;
     int wrong = 0;
@@ -79,7 +79,7 @@ TEST(synchronous_mode_loses_no_commit_in_random_failures) { run_random_schedules
 // Each seed is one failover or switchover, which is repeated with a crash after each of its steps in turn.
 TEST(pgbalancer_may_crash_after_every_step) {
     if (!is_wanted("steps")) {
-        skip();
+        return;
     }
     const unsigned first = from_environment("SIMULATION_SEED", 1);
     const unsigned count = std::max(from_environment("SIMULATION_SCHEDULES", 0) / 500, 1U);
@@ -102,28 +102,34 @@ TEST(pgbalancer_may_crash_after_every_step) {
 // The search begins at a seed that is known to show the mistake, and goes on if the schedules have changed.
 TEST(wrong_orders_of_steps_are_found) {
     if (!is_wanted("wrong")) {
-        skip();
+        return;
     }
     using enum WrongOrder;
+    using enum Trouble;
     for (const auto &[order, first] : {std::pair(list_before_record, 1U),
                                        {list_before_disk, 1},
                                        {holders_before_wal, 1},
                                        {holders_before_checkpointer, 1},
                                        {holders_before_rivals_end, 1}}) {
         Totals totals;
-        Plan plan{.seed = first, .is_managed = true, .wrong_order = order};
+        Plan plan{.seed = first,
+                  .is_managed = true,
+                  .troubles = {cut_replication, stall_replication, slow_checkpoint, restart_pgbalancer, request_drain},
+                  .wrong_order = order};
         std::string violation;
         while ((violation = run_plan(plan, totals)).empty()) {
             assert_true(++plan.seed < first + 1000);
         }
         print_message("wrong order %d, seed %u: %s\n", static_cast<int>(order), plan.seed, violation.c_str());
         assert_true(violation.find("lacks a commit") != std::string::npos);
+        plan.wrong_order = none;
+        assert_true(run_plan(plan, totals).empty());
     }
 }
 
 TEST(no_commit_is_lost_in_rare_failures) {
     if (!is_wanted("rare")) {
-        skip();
+        return;
     }
     for (const unsigned seed : {
              670,   // the leader is restored from a backup together with a standby

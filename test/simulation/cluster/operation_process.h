@@ -290,7 +290,8 @@ class OperationProcess final : private Surroundings {
             now_us < servers_[lost_].restart_ends_us) {
             servers_.violate("a failover begins while restart_command is going to start the primary");
         }
-        for (int node = 0; node < std::ssize(server_of_) && !context_.config.backends[lost].removed; node++) {
+        // If its address leads to an unknown standby, the primary cannot be told from one that was demoted.
+        for (int node = 0; node < std::ssize(server_of_) && !network_.misleads; node++) {
             witnesses_.push_back(node);
         }
     }

@@ -5,13 +5,6 @@
 
 namespace pgbalancer::test {
 
-struct Plan {
-    unsigned seed;
-    bool is_managed = false; // synchronous_mode is on or strict
-    WrongOrder wrong_order = WrongOrder::none;
-    int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
-};
-
 enum class Trouble {
     crash_server,
     restart_server,
@@ -34,6 +27,14 @@ enum class Trouble {
     slow_checkpoint,
     request_drain,
     count
+};
+
+struct Plan {
+    unsigned seed;
+    bool is_managed = false;            // synchronous_mode is on or strict
+    std::vector<Trouble> troubles = {}; // if set, only these occur, and more often
+    WrongOrder wrong_order = WrongOrder::none;
+    int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
 };
 
 class Scenario final : private Cluster {
@@ -71,6 +72,9 @@ class Scenario final : private Cluster {
             if (chance_.percent(45) && !(is_managed_ && static_cast<Trouble>(kind) == Trouble::restore_snapshot)) {
                 troubles_.push_back(static_cast<Trouble>(kind));
             }
+        }
+        if (!plan.troubles.empty()) {
+            troubles_ = plan.troubles;
         }
     }
 
@@ -174,7 +178,7 @@ class Scenario final : private Cluster {
     }
 
     void before_turn(int64_t passed_ms) override {
-        if (is_troubled_ && chance_.below(2500) < passed_ms) {
+        if (is_troubled_ && chance_.below(plan_.troubles.empty() ? 2500 : 1200) < passed_ms) {
             make_trouble(-1);
         }
     }
@@ -304,6 +308,7 @@ class Scenario final : private Cluster {
             return;
         }
         TRACE("server {} is promoted by hand", number);
+        is_overruled_ = true;
         servers_.promote(number, true);
         for (int other = 0; other < servers_.count(); other++) {
             if (servers_[other].is_standby() && chance_.percent(30)) {
@@ -375,6 +380,7 @@ class Scenario final : private Cluster {
         file.backends[chance_.below(file.backends.size())].tags = *NodeTags::parse(tag);
         if (file.synchronous_mode == off) {
             TRACE("synchronous_mode will be off");
+            is_overruled_ = true;
             servers_.keeps_commits = false;
             servers_.ledger.clear();
         }
@@ -436,6 +442,7 @@ class Scenario final : private Cluster {
         if (instance.nodes.primary() >= 0) {
             return;
         }
+        is_overruled_ = true;
         if (!instance.machine.network.server(node).is_primary()) {
             note_request(fmt::format("promote {} --force", node),
                          instance.operations.promote(node, {.force = true}).message);
@@ -473,8 +480,14 @@ class Scenario final : private Cluster {
             totals_.healed_alone++;
             return;
         }
-        if (is_managed_ && getenv("ALONE"))
-            servers_.violate("needs a request");
+        if (is_managed_ && !is_overruled_) {
+            // Failed operations are repeated after growing pauses.
+            if (!run_until(takes_writes, 150 * kSecond)) {
+                servers_.violate("the repaired cluster takes no writes by itself");
+            }
+            totals_.healed_alone++;
+            return;
+        }
         for (int round = 0; round < 20; round++) {
             repair_by_request();
             if (run_until(takes_writes, 4 * kSecond)) {
@@ -548,6 +561,7 @@ class Scenario final : private Cluster {
     bool has_old_backups_ = false;
     bool has_slow_restores_ = false;
     bool restores_pgbalancer_ = false; // an old backup includes the state file of the next leader
+    bool is_overruled_ = false;        // an operator has promoted by hand, used --force, or turned synchronous_mode off
     bool is_troubled_ = false;
 };
 
