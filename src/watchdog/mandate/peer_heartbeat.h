@@ -66,9 +66,10 @@ struct PeerHeartbeat {
 
     // The machine.
     bool witness = false;
-    bool address = false;           // the sender has, or may have, the virtual address
-    bool unfit = false;             // the sender should not lead if another peer can
-    bool no_disk = false;           // the sender cannot write to its work_dir
+    bool address = false; // the sender has, or may have, the virtual address
+    bool unfit = false;   // the sender should not lead if another peer can
+    bool no_disk = false; // the sender cannot write to its work_dir
+    bool knows_synchronous_mode = false;
     bool leaving = false;           // the sender wants to shut down cleanly
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it lists
@@ -174,8 +175,8 @@ class PeerTable {
 // that voter is cut off from the leader. Otherwise the peer counts as not seeing the primary.
 
 // A bit for each node number.
-using NodeSet = std::array<uint64_t, 2>;
-constexpr bool contains(const NodeSet &set, int node) {
+using NodeNumberSet = std::array<uint64_t, 2>;
+constexpr bool contains(const NodeNumberSet &set, int node) {
     return node >= 0 && node < 128 && (set[static_cast<size_t>(node) / 64] >> (node % 64) & 1) != 0;
 }
 
@@ -183,8 +184,8 @@ constexpr bool contains(const NodeSet &set, int node) {
 class NodeVotes {
   public:
     struct Found {
-        NodeSet lost{};
-        NodeSet known{}; // the nodes in the configuration
+        NodeNumberSet lost{};
+        NodeNumberSet known{}; // the nodes in the configuration
         bool sees_primary = false;
         bool operator==(const Found &) const = default;
     };
