@@ -1,4 +1,4 @@
-"""An ordinary site: two or three servers, a pgbalancer that `init` has set up, an application, and an administrator who follows the manual."""
+"""An ordinary site: servers, a pgbalancer that `init` has set up, an application, and an administrator who follows the manual."""
 
 import contextlib
 import itertools
