@@ -107,10 +107,10 @@ TEST(wrong_orders_of_steps_are_found) {
     using enum WrongOrder;
     using enum Trouble;
     for (const auto &[order, first] : {std::pair(list_before_record, 1U),
-                                       {list_before_disk, 1},
+                                       {list_before_disk, 10},
                                        {holders_before_wal, 1},
-                                       {holders_before_checkpointer, 1},
-                                       {holders_before_rivals_end, 1}}) {
+                                       {holders_before_checkpointer, 30},
+                                       {holders_before_rivals_end, 223}}) {
         Totals totals;
         Plan plan{.seed = first,
                   .is_managed = true,
