@@ -56,7 +56,10 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     if (!is_loaded && (was_loaded_ || input.stored.holders.any())) {
         findings_.foreign_list = sample.list != stored ? sample.list : sample.in_files;
     }
-    if (wanted != stored || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
+    // The last answer of a crashing primary may already lack a sender. That must not cost the failover its holders.
+    const bool is_confirmed = std::exchange(wanted_change_, wanted != stored) || input.stored.holders.none();
+    findings_.is_changing = wanted_change_;
+    if ((wanted_change_ && is_confirmed) || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
         return announce(wanted);
     }
     if (!is_loaded) {
@@ -65,7 +68,20 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     was_loaded_ = true;
     SynchronousPromise promise = input.stored;
     promise.holders = prove(input);
-    return {.kind = promise == input.stored ? SynchronousStep::wait : SynchronousStep::record, .promise = promise};
+    if (promise != input.stored) {
+        return {.kind = SynchronousStep::record, .promise = promise};
+    }
+    return {.kind = awaits_reply(sample) ? SynchronousStep::write : SynchronousStep::wait};
+}
+
+// PostgreSQL releases waiting commits only when a standby replies. A newly listed standby that already has their WAL
+// would not reply until wal_receiver_status_interval has passed.
+bool SynchronousPolicy::awaits_reply(const PrimarySample &sample) {
+    const auto level = std::ranges::count_if(sample.senders, [&](const PrimarySample::Sender &sender) {
+        return sender.priority > 0 && sender.flushed_lsn == sample.flushed_lsn;
+    });
+    const bool waits = sample.commits_wait && level > 0 && level >= parse_synchronous_names(sample.list).needed;
+    return std::exchange(awaited_lsn_, waits ? sample.flushed_lsn : 0) == sample.flushed_lsn && waits;
 }
 
 // ---- Choosing the standbys ----
