@@ -568,8 +568,10 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         check_promotion();
         break;
     case OperationStep::promoted:
-        // Do not return a restarted primary to service if an operator has detached it meanwhile.
-        if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
+        // Do not return a restarted primary to service if an operator has detached it, or it has been replaced.
+        if (report.node >= 0 &&
+            !(operation_.kind == OperationKind::restart &&
+              (is_taken_out(report.node) || (former_primary_ >= 0 && former_primary_ != report.node)))) {
             operation_.node = report.node;
             former_primary_ = report.node;
             if (watchdog_ != nullptr) {
