@@ -239,14 +239,17 @@ class RealSurroundings final : public Surroundings {
         for (int node = 0; node < std::ssize(context.config.backends); node++) {
             NodeObservation seen;
             const int version = context.shared->read_observation(node, seen) ? seen.server_version : 0;
-            sessions_.emplace_back(context.config.backends[node],
-                                   std::string(current_snapshot(*context.shared, node).address.view()),
-                                   admin_login(context.config), version);
+            for (auto *sessions : {&sessions_, &thread_sessions_}) {
+                sessions->emplace_back(context.config.backends[node],
+                                       std::string(current_snapshot(*context.shared, node).address.view()),
+                                       admin_login(context.config), version);
+            }
         }
     }
 
     void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) override {
-        ServerSession::query_in_parallel(sessions_, queries, timeout);
+        ServerSession::query_in_parallel(std::this_thread::get_id() == main_thread_ ? sessions_ : thread_sessions_,
+                                         queries, timeout);
     }
 
     Status run(CommandSpec command) override {
@@ -280,6 +283,8 @@ class RealSurroundings final : public Surroundings {
     const EnvironmentVariables environment_ = clear_libpq_environment();
     CommandRunner &commands_;
     std::vector<ServerSession> sessions_;
+    std::vector<ServerSession> thread_sessions_;
+    const std::thread::id main_thread_ = std::this_thread::get_id();
 };
 
 } // namespace

@@ -45,7 +45,7 @@ class Surroundings {
     struct Thread {
         virtual ~Thread() = default;
     };
-    // Two threads must not query the same node.
+    // At most one such thread may run. It has connections of its own.
     virtual std::unique_ptr<Thread> start_thread(std::function<void()> body) = 0;
 };
 
