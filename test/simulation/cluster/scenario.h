@@ -481,6 +481,12 @@ class Scenario final : private Cluster {
             return;
         }
         if (is_managed_ && !is_overruled_) {
+            for (int server = 0; server < servers_.count(); server++) {
+                servers_.start(server); // an operation that was under way may have stopped it
+            }
+            if (leader() != nullptr && std::ssize(leader()->machine.file.backends) < servers_.count()) {
+                watchdog_.hand_over(0); // its configuration is complete
+            }
             // Failed operations are repeated after growing pauses.
             if (!run_until(takes_writes, 150 * kSecond)) {
                 servers_.violate("the repaired cluster takes no writes by itself");
