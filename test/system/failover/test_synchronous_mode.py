@@ -3,6 +3,7 @@
 import contextlib
 import json
 import signal
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -27,6 +28,7 @@ from support.moving_cluster import (
     worker_process,
     writes,
 )
+from support.paths import ROOT, pgbalancer_binary
 from support.ports import free_port
 from support.rest_client import RestClient, Scrape
 from support.server_settings import configure
@@ -72,6 +74,17 @@ def await_samples(primary, count: int = 8) -> None:
 
 def await_waiting_commit(primary) -> None:
     await_condition(lambda: primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), what="a commit waits")
+
+
+@two_servers
+def test_the_manuals_example_makes_the_standby_synchronous(moving, guard):
+    balancer = guard()
+    conf = balancer.directory / "pgbalancer.conf"
+    conf.write_text(conf.read_text() + (ROOT / "doc" / "DATA_LOSS.md").read_text().split("```ini")[1].split("```")[0])
+    balancer.reload()
+    await_holders(balancer, 1)
+    shown = subprocess.run([pgbalancer_binary().with_name("bctl"), "-f", conf, "nodes"], capture_output=True, text=True, check=True)
+    assert [line.split("\t")[-1] for line in shown.stdout.splitlines()] == ["no", "yes"]
 
 
 @both_sizes

@@ -51,7 +51,7 @@ test('nodes', async () => {
       last_error: 'string|null', last_status_change: 'string|null', replication_delay: 'number|null', replication_delay_seconds: 'number|null',
       replication_state: 'string|null', replication_sync_state: 'string|null', 'connections.active': 'number', 'connections.total': 'number',
       'stats.queries_per_second': 'number', 'stats.avg_response_time_ms': 'number|null', 'health.latency_ms': 'number',
-      server_version: 'string|null', timeline: 'number|null', lsn: 'string|null',
+      server_version: 'string|null', timeline: 'number|null', lsn: 'string|null', synchronous: 'boolean',
     })
   }
 })
