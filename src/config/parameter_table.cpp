@@ -100,6 +100,12 @@ constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::s
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
 
+constexpr EnumWord kSynchronousModes[] = {{"off", SynchronousMode::off},
+                                          {"on", SynchronousMode::on},
+                                          {"strict", SynchronousMode::strict},
+                                          {"false", SynchronousMode::off},
+                                          {"true", SynchronousMode::on}};
+
 constexpr EnumWord kIoUringModes[] = {{"auto", IoUringMode::automatic}, {"off", IoUringMode::off}};
 
 constexpr EnumWord kDisableOnWrite[] = {{"off", DisableOnWrite::off},
@@ -318,7 +324,8 @@ constexpr Parameter kTable[] = {
      "Tags of node N, such as 'nofailover, region=eu'.",
      "A node tagged nofailover is promoted only with --force. The tag noloadbalance acts like backend_weightN = 0. The tag nosync marks "
      "a standby as asynchronous, but does not change synchronous_standby_names. Other tags are only displayed. The tags nofailover, "
-     "noloadbalance, nosync and clonefrom take the value true (the default) or false."},
+     "noloadbalance, nosync and clonefrom take the value true (the default) or false. Among standbys with the same WAL, the one with "
+     "the highest failover_priority is promoted. That tag takes an integer, and defaults to 1."},
     {"backend_sslmode", backends, choice<&BackendConfig::sslmode>(kSslModes), kGuardedReload,
      "Overrides backend_sslmode for node N."},
     {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::authorities}, kGuardedReload,
@@ -849,6 +856,13 @@ constexpr Parameter kTable[] = {
     {"failover_require_lag_below", failover, BytesType{&Config::failover_require_lag_below}, kReload,
      "Refuses a failover that would lose more than this amount of WAL.",
      "0 means no limit. A forced promotion ignores the limit."},
+    {"synchronous_mode", failover, choice<&Config::synchronous_mode>(kSynchronousModes), kReload,
+     "Lets pgbalancer manage synchronous_standby_names, so that no automatic failover loses an acknowledged commit.",
+     "With on, the primary commits alone while it has no standby, and no automatic failover is possible then. With strict, "
+     "commits wait for a standby. See DATA_LOSS.md."},
+    {"synchronous_node_count", failover, IntType{&Config::synchronous_node_count, 1, 15}, kReload,
+     "Number of standbys that confirm each commit with synchronous_mode.",
+     "If fewer standbys are available, commits wait only for those."},
     {"failover_require_stop", failover, BoolType{&Config::failover_require_stop}, kReload,
      "Makes a failover wait until demote_command has stopped an old primary that is still running.",
      "The old primary is considered running if a standby still replicates from it. When off, a standby is promoted even if "
@@ -870,6 +884,10 @@ constexpr Parameter kTable[] = {
     {"replication_password", failover, TextType{&Config::replication_password, TextKind::secret}, kGuardedReload,
      "Password of replication_user.",
      "pgbalancer writes this password into the standby's primary_conninfo."},
+    {"use_slots", failover, BoolType{&Config::use_slots}, kReload,
+     "Keeps WAL for each node in a replication slot, which follows promotions.",
+     "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "
+     "The parameter has no effect with backend_discovery."},
     {"failover_command", failover, TextType{&Config::failover_command, TextKind::command}, kGuardedReload,
      "Command that promotes a standby in a failover or a switchover.",
      "If empty, pgbalancer promotes through SQL. %m %H %r %R are the standby's node number, host, port and data directory. %d %h %p %D "
@@ -878,6 +896,10 @@ constexpr Parameter kTable[] = {
      "Command that makes a standby follow a new primary; it runs once per standby.",
      "If empty, pgbalancer changes primary_conninfo through SQL. %d %h %p %D are the standby's node number, host, port and data "
      "directory. %m %H %r %R give these four values for the new primary. %P %N %S are the old primary's number, host and port."},
+    {"event_command", failover, TextType{&Config::event_command, TextKind::command}, kGuardedReload,
+     "Command that runs after a failover, a switchover, and the loss or return of a node.",
+     "It has no placeholders, but gets PGBALANCER_EVENT, PGBALANCER_EVENT_MESSAGE and the nodes in its environment. Nothing waits for "
+     "the command. It is ended after failover_command_timeout."},
     {"failover_command_timeout", failover, seconds(&Config::failover_command_timeout, 1000ms, 24h), kReload,
      "Maximum time for a promotion, and for each command that a failover or switchover runs."},
     {"demote_command", failover, TextType{&Config::demote_command, TextKind::command}, kGuardedReload,

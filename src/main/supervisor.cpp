@@ -85,6 +85,8 @@ int Supervisor::run() {
         if (std::exchange(saved_operation_, shared_.last_operation()) != shared_.last_operation()) {
             save_state();
         }
+        event_command_.check();
+        slots_.check(!stopping_ && !operations_.running());
     }
     save_state();
     return exit_code_;
@@ -242,7 +244,10 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         check_nodes();
         return true;
     }
-    case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
+    case ControlType::sync_report:
+        new_standbys_ = true;
+        nodes_.update_promise();
+        return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
     case ControlType::request: return take_request(child, message);
     case ControlType::agreed:

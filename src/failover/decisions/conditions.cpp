@@ -315,10 +315,7 @@ constexpr Condition kConditions[] = {
      .needs_superuser = true},
     // A standby connects to a new primary only when it has replayed all its WAL.
     {.name = "delayed", .query = "current_setting('recovery_min_apply_delay')::interval > '10 s'"},
-    {.name = "commits_after_failover",
-     .hinders = kHindersWritesAfterFailover,
-     .problem = commits_wait_after_failover,
-     .hint = "list all servers in that setting, and run one more standby than commits wait for"},
+    {.name = "commits_after_failover", .hinders = kHindersWritesAfterFailover, .problem = commits_wait_after_failover},
     {.name = "commits_after_switchover",
      .hinders = kHindersSwitchoverTo,
      .problem = commits_wait_after_switchover,
@@ -336,6 +333,23 @@ constexpr Condition kConditions[] = {
      .problem = shares_listed_name,
      .hint = "give each node a name of its own, and list all in synchronous_standby_names"},
 
+    {.name = "ordinary_user", .query = "SELECT session_user WHERE current_setting('is_superuser') = 'off'"},
+    {.name = "synchronous_names_source",
+     .query = "SELECT source FROM pg_settings WHERE name = 'synchronous_standby_names'",
+     .needs_superuser = true,
+     .hinders = kHindersConfirming | kHindersPromotion,
+     .problem = cannot_be_managed},
+    {.name = "synchronous_mode", .hinders = kHindersConfirming, .problem = lacks_synchronous_standby},
+    {.name = "own_name",
+     .hinders = kHindersConfirming,
+     .problem = shares_streaming_name,
+     .hint = "give each standby an application_name of its own, in primary_conninfo and in backend_application_nameN"},
+    {.name = "foreign_list",
+     .hinders = kHindersConfirming,
+     .warning = true,
+     .problem = list_was_changed,
+     .hint = "use the tag nosync, or turn synchronous_mode off"},
+
     {.name = "slot_or_archive",
      .query = "current_setting('primary_slot_name') <> '' OR current_setting('restore_command') <> ''",
      .hinders = kHindersKeepingWal,
@@ -346,6 +360,21 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersKeepingWal,
      .warning = true,
      .problem = rewind_would_lack_wal},
+    // For use_slots. The pattern in these queries is kNodeSlotPrefix.
+    {.name = "slot_limit", .query = "current_setting('max_slot_wal_keep_size')"},
+    {.name = "room_for_slots",
+     .query = "SELECT current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots "
+              "WHERE slot_name !~ '^pgbalancer_node_'",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = cannot_keep_node_slots},
+    {.name = "filling_slots",
+     .query = "SELECT string_agg(slot_name, chr(10)) FROM pg_replication_slots WHERE slot_name ~ '^pgbalancer_node_' "
+              "AND safe_wal_size < pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 2",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = nears_slot_limit,
+     .hint = "start, recover or remove the node, or raise the limit"},
     // The five largest slots that hold more WAL than the server would have anyway. A standby's copies of failover slots
     // are never active. The row is costly, because its message changes with each answer, and is then logged again.
     {.name = "unused_slots",

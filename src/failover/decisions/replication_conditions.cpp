@@ -1,6 +1,9 @@
 // replication_conditions.cpp: the conditions of streaming replication: whether standbys can follow a primary, confirm
 // its commits, and find its WAL after an absence. Their queries and hints are in kConditions (conditions.cpp).
+#include "common/clock.h"
+#include "failover/commit_holders.h"
 #include "failover/decisions/checked_node.h"
+#include "failover/node_slots.h"
 #include "failover/successor.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
@@ -33,8 +36,31 @@ std::string stays_on_timeline(const CheckedNode &subject) {
 
 namespace {
 
+bool is_managed(const CheckedNode &subject) {
+    const ClusterAnswers &cluster = subject.cluster;
+    return cluster.shared != nullptr ? cluster.shared->synchronous().record.read().promise.is_managed
+                                     : cluster.config.synchronous_mode != SynchronousMode::off;
+}
+
+bool is_strict(const CheckedNode &subject) {
+    return is_managed(subject) && subject.cluster.config.synchronous_mode == SynchronousMode::strict;
+}
+
+// Returns true if another standby could confirm commits with synchronous_mode.
+bool has_other_standby(const CheckedNode &subject) {
+    return std::ranges::any_of(subject.other_standbys(), [&](const CheckedNode &other) {
+        const SharedState *shared = subject.cluster.shared;
+        return !other.backend().tags.nosync() && !has_no_source(other.asked().answers) &&
+               (shared == nullptr || !is_taken_out(current_snapshot(*shared, other.node).status));
+    });
+}
+
+// Returns the operator's list, of which there is none with synchronous_mode.
 // A promotion reloads a standby's configuration, so the value in its files counts.
 std::string_view synchronous_names_of(const CheckedNode &subject) {
+    if (is_managed(subject)) {
+        return {};
+    }
     const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
     return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
 }
@@ -84,7 +110,14 @@ std::string commits_wait(const CheckedNode &subject) {
 }
 
 std::string commits_wait_after_failover(const CheckedNode &subject) {
-    return commits_would_wait(subject, "failover", names_of_followers(subject));
+    if (is_strict(subject) && !has_other_standby(subject)) {
+        return "after a failover to this node, commits would wait: synchronous_mode is strict, and no standby would "
+               "follow it\tadd a standby, or set synchronous_mode = on";
+    }
+    const std::string problem = commits_would_wait(subject, "failover", names_of_followers(subject));
+    return problem.empty()
+               ? ""
+               : problem + "\tlist all servers in that setting, and run one more standby than commits wait for";
 }
 
 std::string commits_wait_after_switchover(const CheckedNode &subject) {
@@ -96,7 +129,8 @@ std::string commits_wait_after_switchover(const CheckedNode &subject) {
 }
 
 std::string becomes_asynchronous(const CheckedNode &subject) {
-    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
+    return !is_managed(subject) && subject.has_answer("synchronous_standby_names") &&
+                   synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
                ? fmt::format(
                      "after a promotion of this node, replication would be asynchronous: only the primary has {}",
@@ -115,9 +149,7 @@ bool has_told_name(const CheckedNode &node) {
 // The name that a switchover or a recovery gives the node.
 std::string configured_name(const CheckedNode &node) { return node.backend().application_name; }
 
-std::string present_name(const CheckedNode &node) {
-    return has_told_name(node) ? std::string(node.answer("standby_name")) : configured_name(node);
-}
+std::string present_name(const CheckedNode &node) { return streaming_name(node.backend(), node.asked().answers); }
 
 bool streams_from_standby(const CheckedNode &subject) {
     return is_cascading(subject.asked().answers, subject.primary().asked().answers) &&
@@ -208,6 +240,106 @@ std::string shares_listed_name(const CheckedNode &subject) {
                : "";
 }
 
+std::string streaming_name(const BackendConfig &server, const Answers &answers) {
+    const auto told = answers.find("standby_name");
+    return reported_role(answers) == NodeRole::standby && told != answers.end() && !told->second.empty()
+               ? told->second
+               : server.application_name;
+}
+
+// ---- synchronous_mode ----
+
+namespace {
+
+std::string_view why_list_is_fixed(const CheckedNode &node) {
+    if (node.answer("allow_alter_system") == "off") {
+        return "allow_alter_system is off";
+    }
+    if (node.answer("synchronous_names_source") == "command line") {
+        return "synchronous_standby_names is set on the server's command line";
+    }
+    const std::string_view user = node.answer("ordinary_user");
+    return !user.empty() && user == admin_login(node.cluster.config).user ? "cluster_admin_user is not a superuser"
+                                                                          : "";
+}
+
+} // namespace
+
+std::string why_no_synchronous_mode(const ClusterAnswers &cluster) {
+    for (const CheckedNode &node : CheckedNode(cluster, -1).all_nodes()) {
+        const bool may_be_primary =
+            node.is_primary() || (node.backend().allow_to_failover && !node.backend().tags.nofailover());
+        if (const std::string_view why = why_list_is_fixed(node); may_be_primary && !why.empty()) {
+            return fmt::format("node {}: {}", node.backend().id, why);
+        }
+    }
+    return cluster.config.use_watchdog && cluster.shared != nullptr ? why_group_lacks_mode(*cluster.shared) : "";
+}
+
+std::string cannot_be_managed(const CheckedNode &subject) {
+    const std::string_view why = why_list_is_fixed(subject);
+    return !why.empty() && is_managed(subject) && (subject.is_primary() || !subject.backend().tags.nofailover())
+               ? fmt::format("synchronous_mode cannot work: {}", why)
+               : "";
+}
+
+std::string lacks_synchronous_standby(const CheckedNode &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    const Config &config = subject.cluster.config;
+    if (shared == nullptr || !subject.is_primary() || !cannot_be_managed(subject).empty() ||
+        (!is_managed(subject) && config.synchronous_mode == SynchronousMode::off)) {
+        return {};
+    }
+    const SynchronousPromise promise = shared->synchronous().record.read().promise;
+    const std::string member = config.use_watchdog ? why_group_lacks_mode(*shared) : "";
+    if (!promise.is_managed) {
+        return "synchronous_mode is not in force: " + (member.empty() ? "the leader has not turned it on" : member);
+    }
+    if (!member.empty()) {
+        return member + ", and may lose commits in a failover\tupdate that pgbalancer";
+    }
+    if (const SynchronousStatus status = shared->synchronous().status.read(); !status.problem.view().empty()) {
+        return std::string(status.problem.view());
+    }
+    const auto holds = [&](const CheckedNode &node) { return promise.holders[node.node]; };
+    if (std::ranges::any_of(subject.other_standbys(), holds)) {
+        return {};
+    }
+    if (!shared->storage_error().empty() && !shared->synchronous().record.read().is_stored) {
+        return "if commits wait for a synchronous standby, it cannot be released until the state is stored";
+    }
+    return is_strict(subject)
+               ? "commits wait for a synchronous standby\tstart or recover a standby, or set synchronous_mode = on"
+               : "the primary has no synchronous standby, so no failover is possible\tstart, attach or recover a "
+                 "standby";
+}
+
+std::string shares_streaming_name(const CheckedNode &subject) {
+    if (!is_managed(subject) || !subject.is_standby() || subject.backend().tags.nosync()) {
+        return {};
+    }
+    for (const CheckedNode &other : subject.all_nodes()) {
+        if (other.node != subject.node && other.node != subject.cluster.primary && !other.backend().many_servers &&
+            equals_ignoring_case(present_name(other), present_name(subject))) {
+            return fmt::format("the standby cannot be synchronous, because node {} is also called \"{}\"",
+                               other.backend().id, present_name(subject));
+        }
+    }
+    return {};
+}
+
+std::string list_was_changed(const CheckedNode &subject) {
+    constexpr int64_t kShownForUs = 600'000'000;
+    if (subject.cluster.shared == nullptr || !subject.is_primary() || !is_managed(subject)) {
+        return {};
+    }
+    const SynchronousStatus status = subject.cluster.shared->synchronous().status.read();
+    return status.foreign_monotonic_us != 0 && monotonic_now_us() - status.foreign_monotonic_us < kShownForUs
+               ? fmt::format("synchronous_standby_names was changed to '{}' outside pgbalancer, which overrides that",
+                             status.foreign_list.view())
+               : "";
+}
+
 // ---- Keeping WAL ----
 
 namespace {
@@ -215,7 +347,10 @@ namespace {
 constexpr std::string_view kKeepWalHint =
     "on every server, run ALTER SYSTEM SET wal_keep_size = '1GB', then SELECT pg_reload_conf()";
 
-bool keeps_no_wal(const CheckedNode &node) { return node.answer("wal_keep_size") == "0"; }
+bool keeps_no_wal(const CheckedNode &node) {
+    return node.answer("wal_keep_size") == "0" &&
+           (!keeps_node_slots(node.cluster.config) || !cannot_keep_node_slots(node).empty());
+}
 
 // Returns true if the standby has neither a slot nor an archive, and streams from a server that keeps no WAL.
 bool would_lose_wal(const CheckedNode &standby) {
@@ -255,13 +390,46 @@ std::string has_unused_slots(const CheckedNode &subject) {
     std::vector<std::string> drops;
     for (std::string_view rest = subject.answer("unused_slots"); !rest.empty();) {
         const std::string_view name = take_until(rest, ' ');
-        slots.push_back(fmt::format("{} holds {}", name, take_until(rest, '\n')));
+        const std::string_view size = take_until(rest, '\n');
+        if (keeps_node_slots(subject.cluster.config) && name.starts_with(kNodeSlotPrefix)) {
+            continue;
+        }
+        slots.push_back(fmt::format("{} holds {}", name, size));
         drops.push_back(fmt::format("pg_drop_replication_slot({})", sql_literal(name)));
     }
     return slots.empty() ? ""
                          : fmt::format("the WAL of unused replication slots can fill the disk: {}\tif no standby or "
                                        "subscriber will need them, run SELECT {}",
                                        fmt::join(slots, ", "), fmt::join(drops, ", "));
+}
+
+std::string cannot_keep_node_slots(const CheckedNode &subject) {
+    if (!keeps_node_slots(subject.cluster.config) || !subject.has_answer("room_for_slots")) {
+        return {};
+    }
+    if (subject.answer("slot_limit") == "-1") {
+        return "use_slots keeps no WAL on this server, because a lost standby could fill its disk\ton every server, "
+               "run "
+               "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB' or what the disk can spare, then SELECT "
+               "pg_reload_conf()";
+    }
+    const size_t needed = subject.all_nodes().size();
+    const auto room = number_or_zero<size_t>(subject.answer("room_for_slots"));
+    return room < needed
+               ? fmt::format("use_slots needs {} replication slots on this server\traise max_replication_slots "
+                             "by {} and restart the server",
+                             needed, needed - room)
+               : "";
+}
+
+std::string nears_slot_limit(const CheckedNode &subject) {
+    std::vector<std::string> slots = lines_of_answer(subject.answer("filling_slots"));
+    std::erase(slots, node_slot_name(subject.backend()));
+    return subject.is_primary() && !slots.empty()
+               ? fmt::format("these slots hold more than half of max_slot_wal_keep_size ({}), beyond which their "
+                             "nodes need a new base backup: {}",
+                             subject.answer("slot_limit"), fmt::join(slots, ", "))
+               : "";
 }
 
 // ---- Stopping a standby ----
@@ -294,7 +462,10 @@ std::string absence_warnings(const SharedState &shared, const Config &config, in
         return {};
     }
     std::vector<std::string> warnings;
-    if (commits_depend_on(standby, shared)) {
+    if (is_strict(standby) && !has_other_standby(standby)) {
+        warnings.emplace_back("commits will hang while this standby is stopped, because synchronous_mode is strict "
+                              "(first bring another one into service, or set synchronous_mode = on)");
+    } else if (commits_depend_on(standby, shared)) {
         warnings.emplace_back("commits will hang while this synchronous standby is stopped (first bring another one "
                               "into service, or clear synchronous_standby_names on the primary and reload it)");
     }

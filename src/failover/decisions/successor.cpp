@@ -1,5 +1,6 @@
 #include "failover/successor.h"
 
+#include "failover/commit_holders.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -111,12 +112,15 @@ class SuccessorChoice {
             const bool may_be_recovered =
                 node.answered && node.reported.in_recovery && node.reported.timeline == rules_.accepted.timeline;
             const bool is_ours = (!node.diverged || may_be_recovered) && !(node.answered && is_foreign(node, rules_));
-            if ((node.synchronous || may_hold_commits(node)) && is_ours) {
+            if ((node.synchronous || may_hold_commits(node) || is_demoted(node)) && is_ours) {
                 note_holder(node);
             }
-            if (node.node != rules_.old_primary) {
+            if (node.node != rules_.old_primary || is_demoted(node)) {
                 assess(node);
             }
+        }
+        for (const Candidate &candidate : candidates_) {
+            compare_with_holders(candidate);
         }
         const auto left = std::ranges::find_if(result_.nodes, &Assessment::already_promoted);
         if (left != result_.nodes.end() && !rules_.is_switchover) {
@@ -159,10 +163,16 @@ class SuccessorChoice {
     }
     bool knows_synchronous_standbys() const { return std::ranges::none_of(nodes_, &NodeFacts::maybe_synchronous); }
 
+    // An interrupted switchover can leave the last primary as a standby, with every commit that it has acknowledged.
+    bool is_demoted(const NodeFacts &node) const {
+        return node.wrote_last && node.id == rules_.accepted.writer && node.answered && node.reported.in_recovery &&
+               relate(rules_.accepted, history_of(node)) == Relation::has_everything;
+    }
+
     void note_holder(const NodeFacts &node) {
         CommitHolder holder{.facts = &node};
         // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
-        const bool answered = node.answered && node.node != rules_.old_primary;
+        const bool answered = node.answered && (node.node != rules_.old_primary || is_demoted(node));
         holder.reports_less = answered && received_by(node) < node.former_lsn;
         if (answered && !node.reported.may_have_more) {
             // A node that was set back may have had the last commits, unless the primary has outlived it.
@@ -240,10 +250,22 @@ class SuccessorChoice {
     bool has_every_commit(const Candidate &candidate) const {
         const auto ahead =
             std::ranges::count_if(holders_, [&](const CommitHolder &holder) { return is_ahead(holder, candidate); });
+        if (rules_.needs_proof) {
+            return ahead < std::ssize(holders_); // each holder has every commit
+        }
         return ahead == 0 || (knows_synchronous_standbys() && static_cast<uint64_t>(ahead) < rules_.num_sync);
     }
+    void compare_with_holders(const Candidate &candidate) {
+        Assessment &assessment = assessment_of(candidate);
+        assessment.has_every_commit =
+            rules_.num_sync > 0 && knows_synchronous_standbys() && !holders_.empty() && has_every_commit(candidate);
+        for (const CommitHolder &holder : holders_) {
+            assessment.ahead[holder.facts->node] = is_ahead(holder, candidate);
+        }
+    }
+    // With synchronous_mode the proof decides, because no client was told of a commit in the WAL that is missing.
     bool is_close_enough(const Candidate &candidate) const {
-        return rules_.require_lag_below == 0 ||
+        return rules_.require_lag_below == 0 || rules_.needs_proof ||
                missing_bytes(candidate.received_lsn, rules_.accepted.lsn) <= rules_.require_lag_below;
     }
 
@@ -315,6 +337,11 @@ class SuccessorChoice {
         if (std::ranges::any_of(candidates_, keeps_up)) {
             decide_by("keeps up with replay", keeps_up, [](const Candidate &) { return "the standby's replay lags"; });
         }
+        const auto priority_of = [](const Candidate &c) { return c.facts->priority; };
+        const int priority = priority_of(*std::ranges::max_element(candidates_, {}, priority_of));
+        decide_by(
+            "has the higher failover_priority", [&](const Candidate &c) { return priority_of(c) == priority; },
+            [](const Candidate &) { return "another standby has as much WAL and a higher failover_priority"; });
         const auto weight_of = [](const Candidate &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(candidates_, {}, weight_of));
         decide_by(
@@ -396,6 +423,11 @@ class SuccessorChoice {
             result_.obstacle = fmt::format("{} may have its WAL from the quarantined primary, and lack commits that {} "
                                            "has; to keep those, run bctl nodes promote {} --force",
                                            name, overtaken->name, overtaken->id);
+        } else if (careful && rules_.needs_proof && holders_.empty()) {
+            result_.obstacle =
+                fmt::format("no failover is possible without a synchronous standby: {} may lack acknowledged "
+                            "commits; to accept their loss, run bctl nodes promote {} --force",
+                            name, chosen.facts->id);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
             bool is_replaying = false;
@@ -413,14 +445,15 @@ class SuccessorChoice {
                             knows_synchronous_standbys() ? "" : "the synchronous standbys are not known, so ", name,
                             others, is_replaying ? "a retry after its replay may succeed; " : "", chosen.facts->id,
                             rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
-        } else if (careful && chosen.facts->missed_wal && rules_.wanted < 0 &&
+        } else if (careful && !rules_.needs_proof && chosen.facts->missed_wal && rules_.wanted < 0 &&
                    chosen.received_lsn < last_record_end(rules_.accepted)) {
             result_.obstacle = fmt::format("{} was down while the primary wrote, and lacks {} bytes of its WAL; to "
                                            "accept their loss, run bctl nodes promote {}",
                                            name, missing, chosen.facts->id);
         } else {
             result_.successor = chosen.facts->node;
-            result_.loss = rules_.accepted.lsn == 0
+            result_.loss = rules_.needs_proof && has_every_commit(chosen) ? "the node has every synchronous commit"
+                           : rules_.accepted.lsn == 0
                                ? "how much WAL is lost is not known"
                                : fmt::format("{} bytes of WAL are lost, and any that the old primary wrote after its "
                                              "last check",
@@ -450,6 +483,7 @@ NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig
             .status = snapshot.status,
             .role = snapshot.role,
             .weight = snapshot.weight,
+            .priority = backend.tags.failover_priority(),
             .allowed = backend.allow_to_failover && !snapshot.many_servers,
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),
@@ -522,8 +556,10 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node) {
 
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     NodeFacts facts = node_facts(node, current_snapshot(shared, node), config.backends[static_cast<size_t>(node)]);
-    facts.maybe_synchronous = shared.synchronous_unknown();
-    facts.synchronous = shared.is_synchronous(node);
+    const CommitHolders holders = commit_holders(shared);
+    facts.maybe_synchronous = holders.is_unknown;
+    facts.synchronous = holders.nodes[node];
+    facts.wrote_last = holders.needs_proof && node == shared.former_primary() && facts.role == NodeRole::standby;
     facts.lags = !shared.lag_remark(node).empty();
     if (NodeObservation seen; shared.read_observation(node, seen)) {
         facts.forks = seen.forks;
@@ -543,10 +579,12 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
         last.node == shared.former_primary() && last.timeline == accepted.timeline) {
         add_position(accepted, last.lsn);
     }
+    const CommitHolders holders = commit_holders(shared);
     return {.old_primary = old_primary,
             .accepted = accepted,
-            .num_sync = shared.num_sync(),
-            .doubt = shared.synchronous_warning(),
+            .num_sync = holders.num_sync,
+            .doubt = holders.doubt,
+            .needs_proof = holders.needs_proof,
             .require_lag_below = config.failover_require_lag_below,
             .require_writable = config.failover_require_writable,
             .by_command = !config.failover_command.empty()};

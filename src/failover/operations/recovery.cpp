@@ -1,4 +1,5 @@
 // recovery.cpp: makes a server a standby of the current primary again, with recovery_command if necessary.
+#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 
 #include "failover/commands.h"
@@ -152,6 +153,9 @@ class Recovery {
             }
             slot_ = row->front().empty() ? startup_slot_ : row->front();
         }
+        if (slot_->empty() || slot_->starts_with(kNodeSlotPrefix)) {
+            slot_ = node_slot_on(op_, node_, primary_);
+        }
         slot_ = provide_slot(op_, node_, primary_, *slot_, HoldWal::now);
         if (Status set = set_slot(op_, node_, *slot_); !set) {
             return set;
@@ -167,7 +171,7 @@ class Recovery {
             settled = settled || settle_slot();
             return (settled && receives_from(op_, node_, primary_)) || op_.reporter.must_stop();
         };
-        if (!await(receives, kRecoveredStreamTime, kRecoveryPoll)) {
+        if (!op_.await(receives, kRecoveredStreamTime, kRecoveryPoll)) {
             return make_error("{} is not streaming from the primary; see that node's log", op_.name(node_));
         }
         return op_.reporter.must_stop() ? Status(Error{kStoppedEarly}) : Ok{};
@@ -182,8 +186,8 @@ class Recovery {
     bool receives_new_wal() {
         const uint64_t before = receiver_state(op_, node_, primary_).received_lsn;
         generate_wal();
-        return await([&] { return receiver_state(op_, node_, primary_).received_lsn > before; }, kNewWalTime,
-                     kRecoveryPoll);
+        return op_.await([&] { return receiver_state(op_, node_, primary_).received_lsn > before; }, kNewWalTime,
+                         kRecoveryPoll);
     }
 
     int finish() {

@@ -1,6 +1,7 @@
 // replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 
 #include <algorithm>
@@ -41,7 +42,7 @@ Status await_copy(RunningOperation &op, int successor, const std::string &name, 
         (void)(has_worker ? reload_server(op, successor) : op.execute(successor, "SELECT pg_sync_replication_slots()"));
         return false;
     };
-    if (!await(settled, timeout, kCopyPoll)) {
+    if (!op.await(settled, timeout, kCopyPoll)) {
         return make_error("{} has no up-to-date copy of the failover slot \"{}\"", op.name(successor), name);
     }
     return answered;
@@ -56,7 +57,7 @@ Status drop_even_if_active(RunningOperation &op, int standby, const std::string 
         dropped = op.execute(standby, "SELECT pg_drop_replication_slot(slot_name)" + slot);
         return dropped || dropped.error().sqlstate != "55006"; // object_in_use
     };
-    (void)await(over, kDropTime, kDropPoll);
+    (void)op.await(over, kDropTime, kDropPoll);
     return dropped;
 }
 
@@ -183,6 +184,9 @@ Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int s
     if (!own) {
         return own.error();
     }
+    if (std::string kept = node_slot_on(op, primary, successor); own->front().empty() && !kept.empty()) {
+        return kept;
+    }
     return own->front().empty() ? slot_name(op, successor) : Result<std::string>(own->front());
 }
 
@@ -237,6 +241,9 @@ void clean_up_slots(RunningOperation &op, int primary) {
             kSlotsTime);
         for (const auto &slot : idle ? *idle : Rows()) {
             const std::string &name = slot[0];
+            if (keeps_node_slots(op.config) && name.starts_with(kNodeSlotPrefix)) {
+                continue;
+            }
             if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
                 drop_idle_slots(op, standby.node, "slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {

@@ -1,5 +1,6 @@
 // restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/operation.h"
 #include "failover/operations/steps.h"
 #include "ipc/operation_hints.h"
@@ -8,7 +9,6 @@
 
 #include <algorithm>
 #include <optional>
-#include <thread>
 
 namespace pgbalancer {
 
@@ -131,6 +131,9 @@ class Restart {
         if (!idle && !op_.force) {
             return op_.reporter.fail(fmt::format("not restarted: {}", idle.error().message));
         }
+        if (!is_primary_ && commit_holders(op_.shared).needs_proof) {
+            (void)op_.await([this] { return !awaits_release(op_.shared, node_); }, kStatementTime, kRestartPoll);
+        }
         warnings_ += terminated_remark(drain_.terminated());
         op_.reporter.progress(50, "restarting " + op_.name(node_));
         return restart();
@@ -185,14 +188,15 @@ class Restart {
 
     bool await_idle_standby(std::chrono::milliseconds timeout) {
         const auto deadline = monotonic_now() + timeout;
-        if (!await([&] { return is_taken_out_everywhere() || op_.reporter.must_stop(); },
-                   std::max(timeout, kTakeOutTime), kRestartPoll)) {
+        if (!op_.await([&] { return is_taken_out_everywhere() || op_.reporter.must_stop(); },
+                       std::max(timeout, kTakeOutTime), kRestartPoll)) {
             return false;
         }
-        std::this_thread::sleep_for(kTurnTime);
+        op_.pause(kTurnTime);
         const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(deadline - monotonic_now());
         // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
-        return await([&] { return op_.shared.leases(node_).none() || op_.reporter.must_stop(); }, left, kRestartPoll) ||
+        return op_.await([&] { return op_.shared.leases(node_).none() || op_.reporter.must_stop(); }, left,
+                         kRestartPoll) ||
                op_.shared.leases(node_).active == 0;
     }
 
@@ -222,7 +226,7 @@ class Restart {
             now = query_state(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
             return (now && (now->start_time != start_time_ || waited >= kBeginTime)) || op_.reporter.must_stop();
         };
-        (void)await(is_back, timeout, kRestartPoll);
+        (void)op_.await(is_back, timeout, kRestartPoll);
         return now;
     }
 
@@ -238,6 +242,11 @@ class Restart {
                 return op_.reporter.fail(fmt::format("{} was the primary, and has come back as a standby", name));
             }
             op_.reporter.promoted(node_);
+            // A reload wakes the standbys, which may sleep before they connect again. Commits wait for them.
+            if (commit_holders(op_.shared).needs_proof) {
+                (void)op_.query_nodes(
+                    followers(op_, node_), [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kTakeOutTime);
+            }
         }
         return op_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
     }
