@@ -23,7 +23,7 @@ bool is_address(const Parameter &parameter) {
     return parameter.name == kBackendHostname || parameter.name == kBackendPort;
 }
 
-const BackendConfig *find_backend(const Config &config, int node) {
+const BackendConfig *find_backend(const Config &config, NodeNumber node) {
     const auto found = std::ranges::find_if(
         config.backends, [node](const BackendConfig &backend) { return backend.id == node && !backend.removed; });
     return found == config.backends.end() ? nullptr : &*found;

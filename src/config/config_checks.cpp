@@ -168,7 +168,7 @@ void check_backends(const ConfigCheck &check) {
     for (const BackendConfig &backend : check.config.backends) {
         if (check.is_missing(numbered_name(kBackendHostname, backend.id), backend.hostname)) {
             if (!uses_discovery(check)) {
-                check_incomplete_entry(check, kBackendHostname, backend.id);
+                check_incomplete_entry(check, kBackendHostname, to_integer(backend.id));
             }
             continue;
         }
@@ -223,10 +223,10 @@ void check_synchronous_mode(const ConfigCheck &check) {
 void check_redirects(const ConfigCheck &check, std::string_view name, const std::vector<RedirectEntry> &entries) {
     for (const RedirectEntry &entry : entries) {
         const bool exists = std::ranges::any_of(check.config.backends, [&](const BackendConfig &backend) {
-            return backend.id == entry.node_id && !backend.hostname.empty();
+            return backend.id == widened(entry.node_id) && !backend.hostname.empty();
         });
         if (entry.kind == RedirectEntry::Kind::node && !exists && check.complete && !uses_discovery(check)) {
-            check.error(name, "{}: there is no node {}", name, entry.node_id);
+            check.error(name, "{}: there is no node {}", name, widened(entry.node_id));
         }
     }
 }
@@ -419,7 +419,7 @@ void check_server_encryption(const ConfigCheck &check) {
     }
     if (has_plain_server(config)) {
         BackendConfig plain;
-        plain.id = kNoNumber;
+        plain.id = kNoNodeNumber;
         plain.sslmode = config.backend_sslmode;
         plain.ssl_ca_cert = config.backend_ssl_ca_cert;
         plain.ssl_crl_file = config.backend_ssl_crl_file;
@@ -532,12 +532,12 @@ struct ListenPort {
     std::string_view parameter;
     int port;
     std::vector<std::string> addresses;
-    int node = 0;  // the port is the parameter's value plus this node number
-    int peer = -1; // the peer number in the parameter's name; -1 = none
+    NodeNumber node{0}; // the port is the parameter's value plus this node number
+    int peer = -1;      // the peer number in the parameter's name; -1 = none
 
     std::string full_name() const { return std::string(parameter) + (peer < 0 ? "" : std::to_string(peer)); }
     std::string name() const {
-        return node == 0 ? full_name() : fmt::format("{0} + {1} (of node {1})", full_name(), node);
+        return node == NodeNumber{0} ? full_name() : fmt::format("{0} + {1} (of node {1})", full_name(), node);
     }
 };
 
@@ -565,9 +565,11 @@ bool conflict(const ListenPort &one, const ListenPort &other) {
 
 std::vector<ListenPort> listen_ports(const Config &config) {
     std::vector<ListenPort> ports{{.parameter = "port", .port = config.port, .addresses = config.listen_addresses}};
-    const auto add = [&](std::string_view parameter, int port, int node = 0) {
-        ports.push_back(
-            {.parameter = parameter, .port = port + node, .addresses = {config.rest_api_hostname}, .node = node});
+    const auto add = [&](std::string_view parameter, int port, NodeNumber node = NodeNumber{0}) {
+        ports.push_back({.parameter = parameter,
+                         .port = port + to_integer(node),
+                         .addresses = {config.rest_api_hostname},
+                         .node = node});
     };
     if (const PeerConfig *own = config.use_watchdog ? config.own_peer() : nullptr) {
         const std::string address = is_numeric(own->hostname) ? own->hostname : "*";
@@ -583,7 +585,7 @@ std::vector<ListenPort> listen_ports(const Config &config) {
     if (config.rest_api_patroni_port != 0) {
         add("rest_api_patroni_port", config.rest_api_patroni_port);
         for (const BackendConfig &backend : config.backends) {
-            if (backend.id != 0 && !backend.hostname.empty()) {
+            if (backend.id != NodeNumber{0} && !backend.hostname.empty()) {
                 add("rest_api_patroni_port", config.rest_api_patroni_port, backend.id);
             }
         }
@@ -602,7 +604,8 @@ void check_ports(const ConfigCheck &check) {
             continue;
         }
         // A discovered node must not make the whole configuration invalid.
-        const bool discovered = port->node != 0 && !check.origins.contains(numbered_name(kBackendHostname, port->node));
+        const bool discovered =
+            port->node != NodeNumber{0} && !check.origins.contains(numbered_name(kBackendHostname, port->node));
         check.problems.add(std::max(first.line, second.line),
                            fmt::format("{} and {} are the same port, {}", other->name(), port->name(), port->port),
                            discovered ? ConfigSeverity::warning : ConfigSeverity::error);

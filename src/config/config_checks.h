@@ -52,6 +52,9 @@ struct ConfigCheck {
 
 // Returns the full name of a numbered parameter, such as backend_port3.
 inline std::string numbered_name(std::string_view stem, int number) { return fmt::format("{}{}", stem, number); }
+inline std::string numbered_name(std::string_view stem, NodeNumber node) {
+    return numbered_name(stem, to_integer(node));
+}
 
 // Checks that the parameters fit together. Opens no file.
 void check_consistency(const ConfigCheck &check);

@@ -340,7 +340,7 @@ class ConfigBuilder {
     }
 
     void add_member(const DiscoveredNode &member) {
-        BackendConfig &backend = with_id(config_.backends, member.number);
+        BackendConfig &backend = with_id(config_.backends, to_integer(member.number));
         const auto set = [&](std::string_view stem, auto &field, const auto &value) {
             const std::string name = numbered_name(stem, member.number);
             if (field != value || !origins_.contains(name)) {
@@ -629,10 +629,10 @@ ConfigSource ConfigSources::of(std::string_view parameter) const {
     return found != by_name.end() ? found->second : ConfigSource();
 }
 
-std::vector<int> slots_of(const Config &config) {
-    std::vector<int> numbers;
+std::vector<NodeNumber> slots_of(const Config &config) {
+    std::vector<NodeNumber> numbers;
     for (const BackendConfig &backend : config.backends) {
-        numbers.push_back(backend.removed ? -1 : backend.id);
+        numbers.push_back(backend.removed ? kNoNodeNumber : backend.id);
     }
     return numbers;
 }

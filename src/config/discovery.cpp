@@ -163,7 +163,7 @@ class Numbering {
     // Lets each unnumbered member keep its previous number, if that number is still free.
     void keep() {
         for (DiscoveredNode &member : members_) {
-            if (!is_numbered(member) && member.number >= 0 && is_free(member.number)) {
+            if (!is_numbered(member) && names_node(member.number) && is_free(member.number)) {
                 assign(member, member.number);
             }
         }
@@ -175,31 +175,31 @@ class Numbering {
             if (is_numbered(member)) {
                 continue;
             }
-            member.number = -1;
+            member.number = kNoNodeNumber;
             for (int number = 0; number < kMaxNodes && !is_numbered(member) && !member.host.empty(); number++) {
-                if (is_free(number)) {
-                    assign(member, number);
+                if (is_free(NodeNumber{number})) {
+                    assign(member, NodeNumber{number});
                 }
             }
             for (int number = 0; number < kMaxNodes && !is_numbered(member) && !member.host.empty(); number++) {
                 DiscoveredNode *owner = owner_[static_cast<size_t>(number)];
                 if (owner != nullptr && owner->host.empty() && !configured_[static_cast<size_t>(number)]) {
-                    owner->number = -1;
-                    assign(member, number);
+                    owner->number = kNoNodeNumber;
+                    assign(member, NodeNumber{number});
                 }
             }
         }
-        std::erase_if(members_, [](const DiscoveredNode &member) { return member.number < 0; });
+        std::erase_if(members_, [](const DiscoveredNode &member) { return !names_node(member.number); });
     }
 
   private:
-    bool is_free(int number) const {
+    bool is_free(NodeNumber number) const {
         return !configured_[static_cast<size_t>(number)] && owner_[static_cast<size_t>(number)] == nullptr;
     }
     bool is_numbered(const DiscoveredNode &member) const {
-        return member.number >= 0 && owner_[static_cast<size_t>(member.number)] == &member;
+        return names_node(member.number) && owner_[static_cast<size_t>(member.number)] == &member;
     }
-    void assign(DiscoveredNode &member, int number) {
+    void assign(DiscoveredNode &member, NodeNumber number) {
         member.number = number;
         owner_[static_cast<size_t>(number)] = &member;
     }
@@ -212,7 +212,7 @@ class Numbering {
 } // namespace
 
 std::string name_of_node(const BackendConfig &backend) {
-    return backend.application_name.empty() ? "server" + std::to_string(backend.id) : backend.application_name;
+    return backend.application_name.empty() ? "server" + to_text(backend.id) : backend.application_name;
 }
 
 std::string members_text(std::span<const DiscoveredNode> members) {
@@ -233,7 +233,7 @@ std::vector<DiscoveredNode> parse_members(std::string_view text) {
         const std::string_view name = take_until(line, '\t');
         const bool known = std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
         if (number && *number >= -1 && *number < kMaxNodes && port != 0 && !name.empty() && !known) {
-            members.push_back({.number = *number,
+            members.push_back({.number = NodeNumber{*number},
                                .name = std::string(name),
                                .host = std::string(host),
                                .port = port,

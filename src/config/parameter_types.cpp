@@ -424,8 +424,8 @@ bool take_target(std::string_view target, RedirectEntry &entry) {
         return true;
     }
     entry.kind = RedirectEntry::Kind::node;
-    const auto id = parse_number<decltype(entry.node_id)>(target);
-    entry.node_id = id.value_or(0);
+    const auto id = parse_number<uint16_t>(target);
+    entry.node_id = ShortNodeNumber{id.value_or(0)};
     return id && *id < kMaxNodes;
 }
 
@@ -495,7 +495,7 @@ std::string RedirectsType::print(const std::vector<RedirectEntry> &entries) {
     for (const RedirectEntry &entry : entries) {
         std::string target = entry.kind == RedirectEntry::Kind::primary   ? "primary"
                              : entry.kind == RedirectEntry::Kind::standby ? "standby"
-                                                                          : std::to_string(entry.node_id);
+                                                                          : to_text(widened(entry.node_id));
         if (entry.ratio != 1) {
             target += "(" + decimal_text(entry.ratio) + ")";
         }

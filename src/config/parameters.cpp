@@ -108,7 +108,7 @@ std::set<int> numbers_in(const Config &config, Numbered kind) {
     with_entries(part, kind, [&](const auto &entries, auto &) {
         for (const auto &entry : entries) {
             if (!is_removed(entry)) {
-                numbers.insert(entry.id);
+                numbers.insert(static_cast<int>(entry.id));
             }
         }
     });
@@ -123,10 +123,12 @@ template <class AnyConfig> std::optional<AnyConfigPart<AnyConfig>> part_of(AnyCo
         // After a reload, the nodes are in the order of their slots. All other entries are in ascending id.
         const auto found =
             kind == Numbered::node
-                ? std::ranges::find_if(entries,
-                                       [&](const auto &entry) { return entry.id == ref.number && !is_removed(entry); })
-                : std::ranges::partition_point(entries, [&](const auto &entry) { return entry.id < ref.number; });
-        exists = found != entries.end() && found->id == ref.number;
+                ? std::ranges::find_if(
+                      entries,
+                      [&](const auto &entry) { return static_cast<int>(entry.id) == ref.number && !is_removed(entry); })
+                : std::ranges::partition_point(
+                      entries, [&](const auto &entry) { return static_cast<int>(entry.id) < ref.number; });
+        exists = found != entries.end() && static_cast<int>(found->id) == ref.number;
         pointer = exists ? &*found : nullptr;
     });
     return exists ? std::optional(part) : std::nullopt;

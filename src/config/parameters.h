@@ -142,7 +142,8 @@ std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref);
 ConfigPart make_part(Config &config, const ParameterRef &ref);
 
 // Returns the entry with this id, from entries in ascending id. Creates it with default values if it is missing.
-template <class Entry> Entry &with_id(std::vector<Entry> &all, int id) {
+template <class Entry> Entry &with_id(std::vector<Entry> &all, int number) {
+    const decltype(Entry::id) id{number};
     auto found = std::ranges::lower_bound(all, id, {}, &Entry::id);
     if (found == all.end() || found->id != id) {
         found = all.emplace(found);

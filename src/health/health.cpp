@@ -243,7 +243,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     }
 
     void on_reload(ConfigLoad load) override {
-        const std::vector<int> old_slots = slots_of(config_);
+        const std::vector<NodeNumber> old_slots = slots_of(config_);
         config_ = config_after_reload(config_, *load.config);
         reconfigure_log(config_);
         discovery_.configure(config_);
@@ -319,7 +319,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
                              return control_.send_body(ControlType::members, members);
                          }};
     WaitWatch waits_{loop_, shared_, addresses_, config_, defaults_};
-    std::map<int, FunctionSet> logged_refusals_; // by node number
+    std::map<NodeNumber, FunctionSet> logged_refusals_;
     TimerEvent refusals_timer_;
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};

@@ -114,7 +114,7 @@ void EventCommand::add(std::string_view event, int node, int old_primary, std::s
     const auto describe = [&](const std::string &prefix, int index) {
         NodeSnapshot server;
         const bool exists = index >= 0 && shared_.read_node(index, server);
-        variables.emplace_back(prefix + "_NUMBER", exists ? std::to_string(server.id) : "");
+        variables.emplace_back(prefix + "_NUMBER", exists ? to_text(server.id) : "");
         variables.emplace_back(prefix + "_HOST", server.hostname.view());
         variables.emplace_back(prefix + "_PORT", exists ? std::to_string(server.port) : "");
     };

@@ -150,7 +150,7 @@ bool is_becoming_standby(const SharedState &shared, int index) {
             (last.kind == OperationKind::switchover && last.old_primary == index));
 }
 
-int index_of_node(const SharedState &shared, int id) {
+int index_of_node(const SharedState &shared, NodeNumber id) {
     for (int i = 0; i < shared.node_count(); i++) {
         NodeSnapshot node;
         if (shared.read_node(i, node) && node.id == id && node.status != NodeStatus::removed) {
@@ -160,9 +160,9 @@ int index_of_node(const SharedState &shared, int id) {
     return -1;
 }
 
-int id_of_node(const SharedState &shared, int index) {
+NodeNumber id_of_node(const SharedState &shared, int index) {
     NodeSnapshot node;
-    return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? node.id : -1;
+    return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? node.id : kNoNodeNumber;
 }
 
 uint64_t held_clients_of(const SharedState &shared, int row) {

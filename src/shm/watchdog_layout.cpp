@@ -34,13 +34,13 @@ std::string_view status_of(const PeerView &peer, bool leads) {
     return {};
 }
 
-std::vector<int> nodes_in(const std::array<std::atomic<uint64_t>, 2> &bits) {
-    std::vector<int> numbers;
+std::vector<NodeNumber> nodes_in(const std::array<std::atomic<uint64_t>, 2> &bits) {
+    std::vector<NodeNumber> numbers;
     for (size_t word = 0; word < bits.size(); word++) {
         const uint64_t set = bits[word].load(std::memory_order_relaxed);
         for (int bit = 0; bit < 64; bit++) {
             if ((set >> bit & 1) != 0) {
-                numbers.push_back(static_cast<int>(word) * 64 + bit);
+                numbers.push_back(NodeNumber{static_cast<int>(word) * 64 + bit});
             }
         }
     }

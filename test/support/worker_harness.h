@@ -135,7 +135,7 @@ class WorkerHarness {
         std::vector<NodeSnapshot> nodes(static_cast<size_t>(state_.node_count()));
         for (int i = 0; i < state_.node_count(); i++) {
             NodeSnapshot &node = nodes[static_cast<size_t>(i)];
-            node.id = i;
+            node.id = NodeNumber{i};
             node.status = i == without ? NodeStatus::down : NodeStatus::up;
             node.role = i == primary ? NodeRole::primary : NodeRole::standby;
             node.epoch = ++epoch_;

@@ -95,7 +95,7 @@ inline std::string describe(const Classification &what) {
     }
     if (what.hint != RoutingHint::none) {
         text += " hint=" + std::to_string(static_cast<int>(what.hint));
-        text += what.hint == RoutingHint::node ? ":" + std::to_string(what.hint_node) : "";
+        text += what.hint == RoutingHint::node ? ":" + to_text(widened(what.hint_node)) : "";
     }
     const auto list = [&text](const char *label, const std::vector<std::string> &names) {
         for (size_t i = 0; i < names.size(); ++i) {

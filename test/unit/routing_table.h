@@ -111,7 +111,7 @@ inline RedirectTarget redirect_of(const std::string &text) {
     target.kind = node == "primary"   ? RedirectTarget::Kind::primary
                   : node == "standby" ? RedirectTarget::Kind::standby
                                       : RedirectTarget::Kind::node;
-    target.node_id = static_cast<uint16_t>(atoi(node.c_str()));
+    target.node_id = static_cast<ShortNodeNumber>(atoi(node.c_str()));
     target.ratio = open == std::string::npos ? 1 : static_cast<float>(atof(text.c_str() + open + 1));
     return target;
 }
@@ -170,8 +170,8 @@ struct RowConfiguration {
 };
 
 inline RowConfiguration configuration_of(const RoutingRow &row, bool nodes_changed) {
-    std::vector<RoutingNode> nodes = {{.id = 0, .up = true, .weight = 0},
-                                      {.id = 1,
+    std::vector<RoutingNode> nodes = {{.id = NodeNumber{0}, .up = true, .weight = 0},
+                                      {.id = NodeNumber{1},
                                        .up = true,
                                        .standby = true,
                                        .weight = 1,
@@ -179,7 +179,7 @@ inline RowConfiguration configuration_of(const RoutingRow &row, bool nodes_chang
                                        .lag_known = true,
                                        .lag_bytes = 100,
                                        .delay_us = 10'000},
-                                      {.id = 2,
+                                      {.id = NodeNumber{2},
                                        .up = true,
                                        .standby = true,
                                        .weight = 1,

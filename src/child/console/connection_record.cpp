@@ -89,7 +89,7 @@ void set_activity(ConnectionRecord &record, const Session &session) {
     record.activity_ms = std::max<int64_t>(session.worker.now_ms() - since_ms, 0);
     if (server != nullptr) {
         record.detail.set(pin_reason_text(session.pins()));
-        record.node_id = server->node() < 0 ? -1 : session.worker.topology()[server->node()].id;
+        record.node_id = server->node() < 0 ? kNoNodeNumber : session.worker.topology()[server->node()].id;
         record.server_pid = server->server_pid();
     }
     if (record.activity == waiting) {

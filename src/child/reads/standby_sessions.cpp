@@ -115,7 +115,8 @@ class StandbyChoice {
                std::min(arrival_us_, std::max(worker_.shared().last_write_us(), worker_.global_mark_us()));
     }
     bool is_named(int index) const {
-        return memory_.redirect.kind == RedirectTarget::Kind::node && nodes_[index].id == memory_.redirect.node_id;
+        return memory_.redirect.kind == RedirectTarget::Kind::node &&
+               nodes_[index].id == widened(memory_.redirect.node_id);
     }
     bool is_reachable(int index) const {
         return nodes_[index].standby && !nodes_[index].silent &&
@@ -235,7 +236,7 @@ Route StandbyChoice::route_to(int index) const {
 ClientError StandbyChoice::error(int index) const {
     std::string detail;
     for (int i = 0; i < nodes_.size(); i++) {
-        if (i != nodes_.primary() && nodes_[i].id >= 0 && (session_.server() == nullptr || i == index)) {
+        if (i != nodes_.primary() && names_node(nodes_[i].id) && (session_.server() == nullptr || i == index)) {
             const char *why = obstacle(i);
             detail += fmt::format("Node {} {}. ", nodes_[i].id,
                                   why != nullptr ? why : "is not known to have all earlier commits");

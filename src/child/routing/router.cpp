@@ -184,7 +184,7 @@ Choice::Candidates Choice::preferred() const {
     switch (session_.redirect.kind) {
     case Kind::primary: return {.standbys = false, .unweighted = true};
     case Kind::standby: return {.primary = false};
-    case Kind::node: return {.unweighted = true, .only = nodes_.find_id(session_.redirect.node_id)};
+    case Kind::node: return {.unweighted = true, .only = nodes_.find_id(widened(session_.redirect.node_id))};
     case Kind::none: break;
     }
     return {};
@@ -194,7 +194,7 @@ Choice::Candidates Choice::preferred() const {
 int Choice::choose(RouteReason &reason) const {
     const RedirectTarget &redirect = session_.redirect;
     const Candidates all{};
-    if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(redirect.node_id) < 0)) {
+    if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(widened(redirect.node_id)) < 0)) {
         return pick(all, low_bits());
     }
     const auto threshold = static_cast<double>(redirect.ratio) * kRandomRange;
@@ -216,7 +216,7 @@ int Choice::choose(RouteReason &reason) const {
     switch (redirect.kind) {
     case Kind::primary: others.primary = false; break;
     case Kind::standby: others.except_standbys = true; break;
-    case Kind::node: others.except = nodes_.find_id(redirect.node_id); break;
+    case Kind::node: others.except = nodes_.find_id(widened(redirect.node_id)); break;
     case Kind::none: break;
     }
     const int node = pick(others, low_bits());
@@ -355,7 +355,7 @@ Route decide_route(const RoutingNeed &need, const RouteSession &session, const T
     if (need.hint == RoutingHint::primary) {
         return to_primary(RouteReason::hint);
     }
-    const int hinted = need.hint == RoutingHint::node ? nodes.find_id(need.hint_node) : -1;
+    const int hinted = need.hint == RoutingHint::node ? nodes.find_id(widened(need.hint_node)) : -1;
     if (hinted >= 0 && hinted == nodes.primary()) {
         return to_primary(RouteReason::hint);
     }

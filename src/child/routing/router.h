@@ -41,7 +41,7 @@ struct RoutingNeed {
     bool opens_on_primary = false;           // on the primary, the read opens the deferred transaction
     bool sets_for_session = false;           // with `sets_locally`: a commit makes the setting last
     RoutingHint hint = RoutingHint::none;
-    uint16_t hint_node = 0;
+    ShortNodeNumber hint_node{0};
     bool ticket = false;      // a hint names a ticket; the caller reads it from the text and sets visible_lsn
     uint64_t visible_lsn = 0; // a standby must have replayed the WAL up to here; see RouteSession
     // With read_your_writes = table: the newest mark (time of a write) among the tables read, and its table.
@@ -73,8 +73,8 @@ enum class LocalScope : uint8_t { none, deferred, has_settings };
 struct RedirectTarget {
     enum class Kind : uint8_t { none, primary, standby, node };
     Kind kind = Kind::none;
-    uint16_t node_id = 0; // N of backend_*N
-    float ratio = 1;      // the share of choices that go to this target; the rest go to the other nodes
+    ShortNodeNumber node_id{0}; // N of backend_*N
+    float ratio = 1;            // the share of choices that go to this target; the rest go to the other nodes
 };
 
 // A session's default_transaction_isolation.

@@ -100,7 +100,7 @@ uint32_t packed(const RoutingNeed &need) {
     return 1U << 31 | uint32_t{need.standby} << 30 | uint32_t{need.changes} << 29 | uint32_t{need.uses_now} << 28 |
            uint32_t{need.hintable} << 27 | uint32_t{need.several} << 26 | uint32_t{need.queries} << 25 |
            static_cast<uint32_t>(need.hint) << 23 | uint32_t{need.ticket} << 22 | uint32_t{need.sets_locally} << 21 |
-           static_cast<uint32_t>(need.why) << 16 | need.hint_node;
+           static_cast<uint32_t>(need.why) << 16 | static_cast<uint16_t>(need.hint_node);
 }
 RoutingNeed unpacked(uint32_t bits) {
     return {.standby = (bits >> 30 & 1) != 0,
@@ -112,7 +112,7 @@ RoutingNeed unpacked(uint32_t bits) {
             .hintable = (bits >> 27 & 1) != 0,
             .sets_locally = (bits >> 21 & 1) != 0,
             .hint = static_cast<RoutingHint>(bits >> 23 & 3),
-            .hint_node = static_cast<uint16_t>(bits),
+            .hint_node = ShortNodeNumber{static_cast<uint16_t>(bits)},
             .ticket = (bits >> 22 & 1) != 0};
 }
 

@@ -51,7 +51,7 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
             continue;
         }
         // Another node may reuse a removed node's id.
-        node.id = snapshot.status == NodeStatus::removed ? -1 : snapshot.id;
+        node.id = snapshot.status == NodeStatus::removed ? kNoNodeNumber : snapshot.id;
         // A node that a reload has just added may not be in this process's configuration yet.
         const auto place = static_cast<size_t>(i);
         const bool balanced = place >= config.backends.size() || !config.backends[place].tags.noloadbalance();
@@ -125,7 +125,7 @@ void Topology::note_server_reload() {
     }
 }
 
-int Topology::find_id(int id) const {
+int Topology::find_id(NodeNumber id) const {
     const auto found = std::ranges::find(nodes_, id, &RoutingNode::id);
     return found == nodes_.end() ? -1 : static_cast<int>(found - nodes_.begin());
 }

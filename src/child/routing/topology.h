@@ -17,7 +17,7 @@ class SharedState;
 struct Config;
 
 struct RoutingNode {
-    int32_t id = 0; // N of backend_*N
+    NodeNumber id{0}; // N of backend_*N
     bool up = false;
     bool standby = false;        // the node is a standby that is up and may get reads
     bool leaving = false;        // the node is being taken out of service, or is out; nothing new starts on it
@@ -86,7 +86,7 @@ class Topology {
     int size() const { return static_cast<int>(nodes_.size()); }
     const RoutingNode &operator[](int index) const { return nodes_[static_cast<size_t>(index)]; }
     // Returns the index of the node with this id, or -1 if there is none.
-    int find_id(int id) const;
+    int find_id(NodeNumber id) const;
 
     // Records whether a node's machine has stopped answering. A silent node counts as up, but load balancing avoids it.
     void note_silent(int index, bool silent) {

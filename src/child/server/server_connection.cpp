@@ -9,6 +9,7 @@
 #include "common/log.h"
 #include "common/tcp_timeouts.h"
 #include "common/text.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -252,10 +253,10 @@ void ServerConnection::thaw() {
     resume();
 }
 
-int ServerConnection::node_number() const {
+NodeNumber ServerConnection::node_number() const {
     const std::vector<BackendConfig> &nodes = worker_.config().backends;
     const auto index = static_cast<size_t>(node_);
-    return index < nodes.size() ? nodes[index].id : node_;
+    return index < nodes.size() ? nodes[index].id : id_of_node(worker_.shared(), node_);
 }
 
 std::string ServerConnection::server_name() const {

@@ -129,7 +129,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool is_login_check() const { return !has_slot() && !has_owner(); }
     int node() const { return node_; }
     // The node's number as users see it. It can differ from node(), the index, after a configuration change.
-    int node_number() const;
+    NodeNumber node_number() const;
     Borrower *session() const { return session_; }
     uint32_t server_pid() const { return server_pid_; }
     const CancelKey &cancel_key() const { return cancel_key_; }

@@ -126,8 +126,8 @@ PoolerRow worker_columns(const WorkerShm &worker) {
 
 // Returns the node's id (the N of backend_*N), or an empty string if the node is unknown.
 PoolerCell node_id(const SharedState &shared, int index) {
-    const int id = id_of_node(shared, index);
-    return id >= 0 ? PoolerCell(id) : "";
+    const NodeNumber id = id_of_node(shared, index);
+    return names_node(id) ? PoolerCell(id) : "";
 }
 
 constexpr std::string_view kProcessColumns =

@@ -1,6 +1,8 @@
 // result_rows.h: the rows of a result that pgbalancer makes itself, and their messages to the client. Pure.
 #pragma once
 
+#include "common/node_number.h"
+
 #include <concepts>
 #include <cstdint>
 #include <optional>
@@ -19,6 +21,7 @@ struct PoolerCell {
     PoolerCell(std::string_view value) : text(value) {}
     PoolerCell(std::string value) : text(std::move(value)) {}
     PoolerCell(std::integral auto number) : text(std::to_string(number)) {}
+    PoolerCell(NodeNumber number) : text(to_text(number)) {}
     // NOLINTEND
 
     std::optional<std::string> text;

@@ -58,7 +58,7 @@ Relation relate_newer(const AcceptedHistory &accepted, const ServerHistory &serv
         return Relation::diverged;
     }
     // A successor need not have the last position. The standbys may follow it before it has been checked.
-    const bool succeeds = accepted.successor >= 0 && (server.id == accepted.successor || !server.is_primary);
+    const bool succeeds = names_node(accepted.successor) && (server.id == accepted.successor || !server.is_primary);
     const uint64_t needed = succeeds ? accepted.successor_lsn : last_record_end(accepted);
     if (const uint64_t end = left_at(server, accepted.timeline); end != 0) {
         return end >= needed ? Relation::ahead : Relation::diverged;
@@ -73,7 +73,7 @@ Relation relate_newer(const AcceptedHistory &accepted, const ServerHistory &serv
 
 } // namespace
 
-ServerHistory history_of(int id, const NodeObservation &seen) {
+ServerHistory history_of(NodeNumber id, const NodeObservation &seen) {
     return {.id = id,
             .is_primary = !seen.in_recovery,
             .system_identifier = seen.system_identifier,
@@ -218,7 +218,7 @@ AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &pr
         }
     }
     if (is_successor) {
-        next.successor = -1;
+        next.successor = kNoNodeNumber;
         next.successor_lsn = 0;
         next.gives_up_tail = false;
         next.promotion_us = 0;
@@ -235,7 +235,7 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
         return own;
     }
     if (own.generation != agreed.generation || own.system_identifier != agreed.system_identifier ||
-        own.timeline < agreed.timeline || own.writer < 0) {
+        own.timeline < agreed.timeline || !names_node(own.writer)) {
         return agreed;
     }
     if (own.timeline > agreed.timeline) {
@@ -251,7 +251,7 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
 // ---- Overwriting a server ----
 
 bool has_own_wal(const AcceptedHistory &accepted, const ServerHistory &diverged) {
-    return accepted.successor < 0 && accepted.timeline != 0 && diverged.timeline >= accepted.timeline;
+    return !names_node(accepted.successor) && accepted.timeline != 0 && diverged.timeline >= accepted.timeline;
 }
 
 const GivenUpTail *find_tail(const AcceptedHistory &accepted, uint32_t timeline) {

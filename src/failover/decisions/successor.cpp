@@ -187,7 +187,7 @@ class SuccessorChoice {
     std::string why_outdated(const NodeFacts &node) const {
         const AcceptedHistory &accepted = rules_.accepted;
         if (!node.answered || !node.reported.in_recovery || node.reported.timeline <= accepted.timeline ||
-            accepted.successor >= 0 || (rules_.force && rules_.wanted == node.node)) {
+            names_node(accepted.successor) || (rules_.force && rules_.wanted == node.node)) {
             return {};
         }
         const auto witness = std::ranges::find_if(nodes_, [&](const NodeFacts &other) {

@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-std::string number_of(const BackendConfig *node) { return std::to_string(node == nullptr ? -1 : node->id); }
+std::string number_of(const BackendConfig *node) { return to_text(node == nullptr ? kNoNodeNumber : node->id); }
 std::string host_of(const BackendConfig *node) { return node == nullptr ? "" : node->hostname; }
 std::string port_of(const BackendConfig *node) { return node == nullptr ? "" : std::to_string(node->port); }
 std::string directory_of(const BackendConfig *node) { return node == nullptr ? "" : node->data_directory; }

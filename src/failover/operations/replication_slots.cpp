@@ -194,9 +194,8 @@ std::string provide_slot(RunningOperation &op, int node, int source, const std::
     if (name.empty()) {
         return {};
     }
-    std::string own = is_used_by_another(op, node, source, name)
-                          ? std::string(kOwnSlotPrefix) + std::to_string(op.backend(node).id)
-                          : name;
+    std::string own =
+        is_used_by_another(op, node, source, name) ? std::string(kOwnSlotPrefix) + to_text(op.backend(node).id) : name;
     const std::string is_it = "slot_name = " + sql_literal(own);
     // Drop an existing slot whose WAL has been removed, because no standby can use it.
     drop_idle_slots(op, source, "wal_status = 'lost' AND " + is_it);

@@ -128,7 +128,7 @@ class NodeChecker {
     AddressBook &addresses_;
     Owner &owner_;
     int index_;
-    int node_number_ = 0;
+    NodeNumber node_number_{0};
     bool is_flagged_many_ = false; // backend_flag MANY_SERVERS
     bool allows_failover_ = true;
     CheckSettings settings_;

@@ -101,7 +101,7 @@ std::optional<WaitExplanation> explain_errors(const ErrorFacts &facts) {
         *std::ranges::find_if(kErrorMeanings, [&code](const auto &one) { return code.starts_with(one.prefix); });
     const std::string what =
         fmt::format("SQLSTATE {}{}{}", code, in_brackets({error.meaning}),
-                    facts.node < 0 || !is_server_fault(code) ? "" : fmt::format(" on node {}", facts.node));
+                    !names_node(facts.node) || !is_server_fault(code) ? "" : fmt::format(" on node {}", facts.node));
     ExplanationWriter writer(is_server_fault(code) ? WaitCause::server_errors : WaitCause::failing_statements,
                              static_cast<int32_t>(error_class_of(code)));
     writer.say(
@@ -131,7 +131,7 @@ std::optional<WaitExplanation> explain_refusals(const RefusalFacts &facts) {
         facts.database == "template0") {
         return std::nullopt;
     }
-    const std::string server = facts.node < 0 ? "the server" : fmt::format("node {}", facts.node);
+    const std::string server = !names_node(facts.node) ? "the server" : fmt::format("node {}", facts.node);
     ExplanationWriter writer(WaitCause::refused_logins, static_cast<int32_t>(error_class_of(facts.sqlstate)));
     writer.say(fmt::format("The last {} logins of {}/{} at {} have failed within {}: {} (SQLSTATE {}).", facts.count,
                            facts.database, facts.user, server, span_text(facts.span_ms), facts.message, facts.sqlstate),

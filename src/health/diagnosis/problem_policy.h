@@ -24,7 +24,7 @@ struct ErrorFacts {
     uint64_t transactions = 0;
     uint64_t errors = 0;
     std::vector<std::string> latest = {}; // SQLSTATEs of the last few errors
-    int node = -1;                        // number of the node with the last error; -1 = a plain server
+    NodeNumber node = kNoNodeNumber;      // the node with the last error; none = a plain server
 };
 std::optional<WaitExplanation> explain_errors(const ErrorFacts &facts);
 // Whether several statements have just been ended by lock_timeout, statement_timeout or a cancel request.
@@ -40,7 +40,7 @@ struct RefusalFacts {
     bool names_exist = false; // the pool has logged in before, or the catalog has its database and its user
     std::string sqlstate = {};
     std::string message = {};
-    int node = -1; // the node's number; -1 = a plain server
+    NodeNumber node = kNoNodeNumber; // none = a plain server
 };
 std::optional<WaitExplanation> explain_refusals(const RefusalFacts &facts);
 // For the clients that pgbalancer itself refuses. The facts have no names and no node.

@@ -120,7 +120,7 @@ class Explainer : LockExplainer {
             !hold.text.view().empty()   ? std::string(hold.text.view())
             : !primary.activity.empty() ? primary.activity
             : primary.is_isolated       ? "this pgbalancer has no contact with a leader of the watchdog cluster"
-            : primary.node < 0          ? "no node has answered as a primary"
+            : !names_node(primary.node) ? "no node has answered as a primary"
                                         : fmt::format("node {} is {}", primary.node, name_of(primary.status));
         say(fmt::format("No primary is available since {}: {}.", span_text(primary.missing_ms), why));
         if (hold.is_stuck && hold.operation == 0) {
@@ -137,7 +137,7 @@ class Explainer : LockExplainer {
         } else if (primary.is_isolated) {
             advise("Restore the network or start the other pgbalancers; \"bctl watchdog\" lists them.");
         } else if (is_taken_out(primary.status)) {
-            result_.value = primary.node;
+            result_.value = to_integer(primary.node);
             advise("Attach the node.", fmt::format("bctl nodes attach {}", primary.node), WaitRemedy::attach);
         } else if (primary.status == NodeStatus::starting) {
             advise("Wait until the server has started; its log shows the progress.");
@@ -148,8 +148,8 @@ class Explainer : LockExplainer {
         } else if (primary.status == NodeStatus::quarantined) {
             advise("The server runs; \"bctl nodes\" shows why it is not used. Before you promote a standby, stop that "
                    "server. See \"Quarantined nodes\" in FAILOVER.md.");
-        } else if (primary.successor >= 0) {
-            result_.value = primary.successor;
+        } else if (names_node(primary.successor)) {
+            result_.value = to_integer(primary.successor);
             if (primary.fails_over && primary.grace_ms > 0) {
                 say(fmt::format("The server was shut down cleanly, and has {} to return (shutdown_grace).",
                                 span_text(primary.grace_ms)));
@@ -160,8 +160,8 @@ class Explainer : LockExplainer {
                                primary.successor),
                    fmt::format("bctl nodes promote {}", primary.successor), WaitRemedy::promote);
         } else {
-            const bool restarts = primary.can_restart && primary.node >= 0;
-            result_.value = primary.node;
+            const bool restarts = primary.can_restart && names_node(primary.node);
+            result_.value = to_integer(primary.node);
             advise("Start the primary's server. \"bctl forecast\" shows why no standby takes its place.",
                    restarts ? fmt::format("bctl nodes restart {}", primary.node) : "",
                    restarts ? WaitRemedy::restart : WaitRemedy::none);

@@ -59,7 +59,7 @@ struct ServerProcess {
 };
 
 struct ServerActivity {
-    int id = 0; // the node's number
+    NodeNumber id{0};
     std::string host = {};
     uint16_t port = 0;
     std::string unknown = {}; // why the rest is not known; empty if the server has answered
@@ -94,13 +94,13 @@ struct MissingPrimary {
     std::string activity = {}; // what will bring a primary back, such as "a failover is running"
     HoldOwner hold = {};       // set if the hold lasts; it then replaces `activity`
     bool is_isolated = false;
-    int node = -1; // number of the last primary; -1 = none
+    NodeNumber node = kNoNodeNumber; // the last primary
     NodeStatus status = NodeStatus::down;
-    int reached_by = -1;      // number of another pgbalancer that reaches the last primary; -1 = none
-    int successor = -1;       // number of the standby that can be promoted; -1 = none
-    bool fails_over = false;  // pgbalancer will promote it without a request
-    bool can_restart = false; // restart_command is set
-    int64_t grace_ms = 0;     // shutdown_grace, if the server was shut down cleanly
+    int reached_by = -1;                  // number of another pgbalancer that reaches the last primary; -1 = none
+    NodeNumber successor = kNoNodeNumber; // the standby that can be promoted
+    bool fails_over = false;              // pgbalancer will promote it without a request
+    bool can_restart = false;             // restart_command is set
+    int64_t grace_ms = 0;                 // shutdown_grace, if the server was shut down cleanly
 };
 
 // A node that standby sessions may be waiting for.

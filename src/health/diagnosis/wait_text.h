@@ -29,6 +29,7 @@ std::string is_among(std::span<const int32_t> pids);
 // Collects the sentences and the advice of one explanation.
 class ExplanationWriter {
   public:
+    ExplanationWriter(WaitCause cause, NodeNumber node) : ExplanationWriter(cause, to_integer(node)) {}
     explicit ExplanationWriter(WaitCause cause, int32_t subject = 0) {
         result_.cause = cause;
         result_.subject = subject;

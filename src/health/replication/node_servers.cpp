@@ -66,7 +66,8 @@ struct NodeServers::Link final : PositionConnection::Owner {
     bool is_lost = false;
 };
 
-NodeServers::NodeServers(EventLoop &loop, SharedState &shared, int node, int id, PositionConnection::Owner &owner)
+NodeServers::NodeServers(EventLoop &loop, SharedState &shared, int node, NodeNumber id,
+                         PositionConnection::Owner &owner)
     : loop_(loop), shared_(shared), node_(node), id_(id), owner_(owner) {
     add_link();
 }

@@ -25,7 +25,7 @@ PositionSample combine_samples(PositionSample one, const PositionSample &other);
 class NodeServers {
   public:
     // `owner` gets the calls that a single PositionConnection would make. Keeps all references.
-    NodeServers(EventLoop &loop, SharedState &shared, int node, int id, PositionConnection::Owner &owner);
+    NodeServers(EventLoop &loop, SharedState &shared, int node, NodeNumber id, PositionConnection::Owner &owner);
     ~NodeServers();
 
     // Sets the address to query. With nullopt, no server is queried. `is_flagged` is backend_flag MANY_SERVERS.
@@ -55,7 +55,7 @@ class NodeServers {
     EventLoop &loop_;
     SharedState &shared_;
     int node_;
-    int id_;
+    NodeNumber id_;
     PositionConnection::Owner &owner_;
     std::optional<NodeTarget> target_;
     std::chrono::milliseconds timeout_{0};

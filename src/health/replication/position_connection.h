@@ -45,7 +45,7 @@ class PositionConnection {
     };
 
     // `node` is the node's index in shared memory. `id` is its number in messages.
-    PositionConnection(EventLoop &loop, int node, int id, Owner &owner)
+    PositionConnection(EventLoop &loop, int node, NodeNumber id, Owner &owner)
         : node_(node), id_(id), owner_(owner),
           connection_(loop, "pgbalancer positions", [this](const auto &failure) { on_failure(failure); }) {
         connection_.keep_search_path();
@@ -89,7 +89,7 @@ class PositionConnection {
     void log_error_once(std::string why);
 
     int node_;
-    int id_;
+    NodeNumber id_;
     Owner &owner_;
     std::optional<NodeTarget> target_;
     std::chrono::milliseconds timeout_{0};

@@ -53,7 +53,7 @@ class SettingsComparison {
 
   private:
     struct Node {
-        int id = 0;
+        NodeNumber id{0};
         std::optional<ServerSettings> settings = {};
         int64_t queried_us = 0;
         uint64_t digest = 0;

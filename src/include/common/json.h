@@ -8,6 +8,7 @@
 // Some text comes from servers and clients. Bytes that are not valid UTF-8 are replaced with U+FFFD, never dropped.
 #pragma once
 
+#include "common/node_number.h"
 #include "common/result.h"
 
 #include <concepts>
@@ -55,6 +56,7 @@ class Json {
     Json(double value); // NaN and infinity become null
     template <std::same_as<bool> Bool> Json(Bool value) : Json(from_bool(value)) {}
     template <WholeNumber Number> Json(Number value) : Json(from_integer(static_cast<int64_t>(value))) {}
+    Json(NodeNumber number) : Json(to_integer(number)) {}
     template <class T> Json(const std::optional<T> &value) : Json(value ? Json(*value) : Json()) {}
     // NOLINTEND
     Json(const Json &other);

@@ -8,6 +8,7 @@
 #pragma once
 
 #include "common/log.h"
+#include "common/node_number.h"
 #include "common/result.h"
 #include "common/tcp_timeouts.h"
 
@@ -83,8 +84,8 @@ struct RedirectEntry {
     enum class Kind : uint8_t { primary, standby, node };
     std::string pattern; // POSIX extended regular expression, for the whole name
     Kind kind = Kind::primary;
-    uint16_t node_id = 0; // N of backend_*N
-    double ratio = 1;     // the share of reads that go to this target
+    ShortNodeNumber node_id{0}; // N of backend_*N
+    double ratio = 1;           // the share of reads that go to this target
     bool operator==(const RedirectEntry &) const = default;
 };
 // One entry of server_user_map: the user as which a client's server connections log in.
@@ -111,7 +112,7 @@ enum class SslMode : uint8_t { disable, allow, prefer, require, verify_ca, verif
 
 // One node: the backend_*N parameters. `id` is N; ids may have gaps.
 struct BackendConfig {
-    int id = 0;
+    NodeNumber id{0};
     bool removed = false; // removed since the start; the entry stays so that its index remains valid
     bool vacant = false;  // removed and no longer in use, so another node may take this index
     std::string hostname; // host name, address, or the directory of the server's Unix-domain socket
@@ -237,7 +238,7 @@ struct CancelPeerConfig {
 
 // A node reported by backend_discovery; see discovery.h.
 struct DiscoveredNode {
-    int number = -1; // the id of its BackendConfig; -1 = none yet
+    NodeNumber number = kNoNodeNumber; // the id of its BackendConfig, once it has one
     std::string name;
     std::string host; // empty if the node is currently not a member
     uint16_t port = 5432;
@@ -343,8 +344,8 @@ struct Config {
     // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
-    size_t backend_slots = 0; // the most entries possible without a restart, including removed nodes
-    std::vector<int> slots;   // at load time: the supervisor's node number for each index; -1 = none
+    size_t backend_slots = 0;      // the most entries possible without a restart, including removed nodes
+    std::vector<NodeNumber> slots; // at load time: the supervisor's node number for each index, if any
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included

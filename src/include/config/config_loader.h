@@ -194,8 +194,8 @@ void print_man_page(std::FILE *out); // doc/pgbalancer.conf.5
 // `code`, *emphasis* and links. Headings and emphasised lines at the very start are left out.
 std::string man_page_text(std::string_view markdown);
 
-// Returns the node number at each index of a running configuration; -1 for a removed node.
-std::vector<int> slots_of(const Config &config);
+// Returns the node number at each index of a running configuration; kNoNodeNumber for a removed node.
+std::vector<NodeNumber> slots_of(const Config &config);
 
 // --- Overrides: parameters changed at run time ---
 //

@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 // What a server shows of its history. A value of 0 is not known.
 struct ServerHistory {
-    int id = -1; // the node's number
+    NodeNumber id = kNoNodeNumber;
     bool is_primary = false;
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
@@ -25,7 +25,7 @@ struct ServerHistory {
     bool timeline_may_lag = false;
     Forks forks = {};
 };
-ServerHistory history_of(int id, const NodeObservation &seen);
+ServerHistory history_of(NodeNumber id, const NodeObservation &seen);
 
 // Parses the text of the history file of `timeline`. Timeline 1 has no file. Returns no forks if the text is invalid.
 Forks parse_forks(uint32_t timeline, std::string_view text);

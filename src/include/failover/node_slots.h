@@ -18,9 +18,7 @@ namespace pgbalancer {
 
 inline constexpr std::string_view kNodeSlotPrefix = "pgbalancer_node_";
 
-inline std::string node_slot_name(const BackendConfig &node) {
-    return std::string(kNodeSlotPrefix) + std::to_string(node.id);
-}
+inline std::string node_slot_name(const BackendConfig &node) { return std::string(kNodeSlotPrefix) + to_text(node.id); }
 
 // Another tool manages discovered servers.
 inline bool keeps_node_slots(const Config &config) { return config.use_slots && config.backend_discovery.empty(); }

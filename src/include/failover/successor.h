@@ -24,7 +24,7 @@ namespace pgbalancer {
 // What is known of a node.
 struct NodeFacts {
     int node = -1; // index in the node table
-    int id = 0;
+    NodeNumber id{0};
     std::string name = {}; // the node's name in messages
     NodeStatus status = NodeStatus::up;
     NodeRole role = NodeRole::standby;

@@ -52,7 +52,7 @@ struct PrimarySample {
 // A node other than the primary.
 struct StandbyFacts {
     int node = -1; // index in the node table
-    int id = 0;
+    NodeNumber id{0};
     std::string name = {};   // the application_name under which it streams
     bool is_up = true;       // it answers as a standby on the primary's history, and receives WAL
     bool is_lost = false;    // it has not answered its last health check

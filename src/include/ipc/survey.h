@@ -9,6 +9,7 @@
 #pragma once
 
 #include "common/network.h"
+#include "common/node_number.h"
 #include "ipc/control_channel.h"
 #include "ipc/statement_report.h"
 #include "shm/primitives.h"
@@ -56,10 +57,10 @@ struct ConnectionRecord {
 
     // -- Only for clients.
     Activity activity = Activity::idle;
-    FixedText<24> detail;    // what the client waits for, or why it is pinned
-    int32_t node_id = -1;    // N of backend_*N; -1 without a server connection, or if the server is no node
-    uint32_t server_pid = 0; // 0 without a server connection
-    int64_t activity_ms = 0; // how long the activity has lasted
+    FixedText<24> detail;               // what the client waits for, or why it is pinned
+    NodeNumber node_id = kNoNodeNumber; // none without a server connection, or if the server is no node
+    uint32_t server_pid = 0;            // 0 without a server connection
+    int64_t activity_ms = 0;            // how long the activity has lasted
 };
 
 struct ListedConnection : ConnectionRecord {

@@ -355,13 +355,13 @@ inline constexpr size_t kOperationKinds = 4;
 enum class OperationState : uint8_t { running, succeeded, failed };
 
 // The progress of a long-running operation on the cluster, which runs in a process of its own.
-struct Operation {
+template <class Node> struct BasicOperation {
     uint64_t id = 0; // 1, 2, 3, …; the numbering continues after a restart of pgbalancer
     OperationKind kind = OperationKind::failover;
     OperationState state = OperationState::running;
     uint8_t percent = 0;
-    int32_t node = -1;        // index of the node that is promoted, recovered or restarted
-    int32_t old_primary = -1; // index in the node table; -1 = none
+    Node node{-1};        // the node that is promoted, recovered or restarted
+    Node old_primary{-1}; // -1 = none
     int64_t started_us = 0;
     int64_t ended_us = 0;   // 0 = still running
     int64_t hold_us = 0;    // for how long the operation held sessions
@@ -369,8 +369,9 @@ struct Operation {
     FixedText<128> phase;   // the current step, or the last one
     FixedText<512> message; // the outcome, as text for an operator
     int64_t waited_us() const { return outage_us + hold_us; } // what operators are told as the time held
-    bool operator==(const Operation &) const = default;
+    bool operator==(const BasicOperation &) const = default;
 };
+using Operation = BasicOperation<int32_t>; // names nodes by index
 
 // Written by the supervisor. Operation n is in slot n % kOperationEntries until overwritten.
 inline constexpr uint64_t kOperationEntries = 32;
@@ -381,16 +382,17 @@ struct OperationRingShm {
 
 // ---- Scheduled operations --------------------------------------------------------------------------
 
-struct Schedule {
+template <class Node> struct BasicSchedule {
     uint64_t id = 0;                                // number of the event that announced it; 0 = nothing is scheduled
     OperationKind kind = OperationKind::switchover; // switchover or restart
     bool force = false;                             // as in RequestBody, like `conditions` and `seconds`
-    int32_t node = -1;                              // index of the primary to replace, or of the node to restart
-    int32_t candidate = -1;                         // switchover: the new primary; -1 = the most advanced standby
+    Node node{-1};                                  // the primary to replace, or the node to restart
+    Node candidate{-1};                             // switchover: the new primary; -1 = the most advanced standby
     RestartConditions conditions;                   // restart only, like `seconds`
     uint32_t seconds = 0;
     int64_t at_us = 0;
 };
+using Schedule = BasicSchedule<int32_t>; // names nodes by index
 
 // Written by the supervisor. Slot 0 is the scheduled switchover; slot 1 + i is the restart of the node with index i.
 using ScheduleShm = SeqlockShm<Schedule>;
@@ -422,17 +424,18 @@ enum class EventType : uint8_t {
 };
 inline constexpr EventType kLastEventType = EventType::commits_given_up;
 
-struct Event {
+template <class Node> struct BasicEvent {
     uint64_t number = 0; // 1, 2, 3, … in the order they happened
     EventType type = EventType::started;
-    int32_t node = -1;        // index in the node table; -1 = the event concerns no node
-    int32_t old_primary = -1; // for failover and switchover; `node` is then the new primary
+    Node node{-1};        // -1 = the event concerns no node
+    Node old_primary{-1}; // for failover and switchover; `node` is then the new primary
     uint64_t epoch = 0;
     int64_t time_us = 0;
     int64_t duration_us = 0; // how long the operation took, if the event ends one
     int32_t peer = -1;       // number of the pgbalancer that reported the event; -1 = this one
     FixedText<320> text;     // large enough for an operation's or a server's message and a few more words
 };
+using Event = BasicEvent<int32_t>; // names nodes by index
 
 // Whether an operator needs the event long afterwards: a change of primary, a failover, a switchover, a recovery or
 // lost commits.

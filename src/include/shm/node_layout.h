@@ -1,6 +1,7 @@
 // node_layout.h: the shared memory that describes the nodes. Part of layout.h, whose conventions apply.
 #pragma once
 
+#include "common/node_number.h"
 #include "shm/primitives.h"
 
 #include <algorithm>
@@ -73,7 +74,7 @@ struct ServerFunction {
 
 // The supervisor's decisions about a node. Workers route by them.
 struct NodeSnapshot {
-    int32_t id = 0; // N of backend_*N
+    NodeNumber id{0}; // N of backend_*N
     uint16_t port = 0;
     NodeStatus status = NodeStatus::connecting;
     NodeRole role = NodeRole::unknown;
@@ -98,13 +99,13 @@ struct NodeSnapshot {
     // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
     uint64_t server = 0;
     uint32_t moves = 0; // grows when the node leads to another server; a restart at the same address does not count
-    int32_t id_at_leader = -1; // on a follower, the node's number in the leader's configuration; -1 = not known
+    NodeNumber id_at_leader = kNoNodeNumber; // on a follower, the node's number in the leader's configuration, if known
 
     // Returns the address to connect to.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
+    NodeNumber leaders_number() const { return names_node(id_at_leader) ? id_at_leader : id; }
     // Whether statements may be routed to the node, which requires a known role. If not, last_error says why, unless an
     // operator has taken the node out.
-    int32_t leaders_number() const { return id_at_leader >= 0 ? id_at_leader : id; }
     bool is_used() const { return status == NodeStatus::up && role != NodeRole::unknown; }
 };
 
@@ -154,14 +155,14 @@ struct Forks {
 // The WAL after the end of a timeline, which pgbalancer has given up by promoting a standby.
 struct GivenUpTail {
     uint32_t timeline = 0;
-    int32_t writer = -1; // number of the node that was the primary on that timeline
-    uint64_t lsn = 0;    // the standby had the WAL up to here at least, so that was not given up
+    NodeNumber writer = kNoNodeNumber; // the node that was the primary on that timeline
+    uint64_t lsn = 0;                  // the standby had the WAL up to here at least, so that was not given up
     int64_t time_us = 0; // wall clock time of the promotion: later commits were not given up either; 0 = not known
     bool operator==(const GivenUpTail &) const = default;
 };
 
 // The record of what pgbalancer has accepted as the cluster's data. It is saved, and several pgbalancers agree on it.
-// failover/history.h compares servers with it. Nodes are named by number, and -1 means none.
+// failover/history.h compares servers with it.
 struct AcceptedHistory {
     uint64_t system_identifier = 0; // 0 = not known, here and in the next two fields
     uint32_t timeline = 0;
@@ -169,8 +170,9 @@ struct AcceptedHistory {
     uint64_t record_lsn = 0; // the last position up to `lsn` that is known to end a record; see last_record_end()
     uint64_t next_xid = 0;   // the highest NodeObservation::next_xid that the primary and a standby have both shown
     Forks forks = {};
-    int32_t writer = -1;        // the node that was seen as the primary on `timeline`
-    int32_t successor = -1;     // the node that takes over: its new timeline is accepted, even if it lacks `lsn`
+    NodeNumber writer = kNoNodeNumber; // the node that was seen as the primary on `timeline`
+    NodeNumber successor =
+        kNoNodeNumber;          // the node that takes over: its new timeline is accepted, even if it lacks `lsn`
     uint64_t successor_lsn = 0; // what `successor` was last seen to have: its new timeline must not lack that
     bool gives_up_tail = false; // pgbalancer itself promotes `successor`, and has accepted what that loses
     int64_t promotion_us = 0;   // with gives_up_tail: the value for GivenUpTail::time_us

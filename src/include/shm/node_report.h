@@ -87,9 +87,9 @@ uint64_t held_clients_of(const SharedState &shared, int row);
 uint64_t waiting_clients_of(const SharedState &shared, int row);
 
 // Returns the index in the node table of the node with number `id` (N of backend_*N), or -1 if there is none.
-int index_of_node(const SharedState &shared, int id);
-// Returns the number (N of backend_*N) of the node at that index, or -1 if there is none.
-int id_of_node(const SharedState &shared, int index);
+int index_of_node(const SharedState &shared, NodeNumber id);
+// Returns the number (N of backend_*N) of the node at that index, or kNoNodeNumber if there is none.
+NodeNumber id_of_node(const SharedState &shared, int index);
 
 // Returns true while a recovery or a switchover makes the node with this index a standby.
 bool is_becoming_standby(const SharedState &shared, int index);

@@ -94,7 +94,7 @@ struct alignas(kCacheLineBytes) PoolMetricsShm {
     CounterShm active{0};
     CounterShm idle_in_transaction{0};
     CounterShm idle_and_pinned{0};
-    CounterShm held{0};                                      // waits for a pause or a failover to end
+    CounterShm held{0};                                      // waits for a pause or a failover to end, or for a standby
     std::array<CounterShm, kPinReasonNames.size()> pinned{}; // in any state
 };
 

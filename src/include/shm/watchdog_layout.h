@@ -4,6 +4,7 @@
 // Times are microseconds of CLOCK_MONOTONIC.
 #pragma once
 
+#include "common/node_number.h"
 #include "shm/node_layout.h"
 #include "shm/primitives.h"
 
@@ -78,13 +79,13 @@ struct PeerVotesShm {
     std::atomic<int64_t> heard_us{0};      // when the peer last reported; 0 = its votes do not count now
 
     bool counts() const { return heard_us.load(std::memory_order_relaxed) != 0; }
-    bool lists(int node) const { return has(known, node); }
-    bool reaches(int node) const { return counts() && lists(node) && !has(lost, node); }
+    bool lists(NodeNumber node) const { return has(known, node); }
+    bool reaches(NodeNumber node) const { return counts() && lists(node) && !has(lost, node); }
 
   private:
-    static bool has(const std::array<std::atomic<uint64_t>, 2> &nodes, int node) {
+    static bool has(const std::array<std::atomic<uint64_t>, 2> &nodes, NodeNumber node) {
         const auto word = static_cast<size_t>(node) / 64;
-        return word < nodes.size() && (nodes[word].load(std::memory_order_relaxed) >> (node % 64) & 1) != 0;
+        return word < nodes.size() && (nodes[word].load(std::memory_order_relaxed) >> (to_integer(node) % 64) & 1) != 0;
     }
 };
 
@@ -182,8 +183,8 @@ struct PeerReport {
     int number = 0;
     std::string_view status = {}; // LEADER, STANDBY, JOINING, LOST, SHUTDOWN or UNKNOWN
     PeerView view;
-    int64_t silent_us = -1;           // time since the peer's last message; -1 = there was none
-    std::vector<int> lost_nodes = {}; // numbers of the nodes that the peer cannot reach
+    int64_t silent_us = -1;                  // time since the peer's last message; -1 = there was none
+    std::vector<NodeNumber> lost_nodes = {}; // numbers of the nodes that the peer cannot reach
     bool leads() const { return status == "LEADER"; }
     bool alive() const { return view.state == PeerState::alive; }
 };

@@ -5,6 +5,8 @@
 // only the catalog knows (a user's volatile function, a trigger) is added by CatalogFacts.
 #pragma once
 
+#include "common/node_number.h"
+
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -155,8 +157,8 @@ struct Classification {
     TransactionIsolation isolation = TransactionIsolation::unspecified;
     SavepointAction savepoint_action = SavepointAction::define; // for kind savepoint; `name` is the savepoint
     RoutingHint hint = RoutingHint::none;
-    uint16_t hint_node = 0;   // the node's number, if `hint` is RoutingHint::node
-    bool hint_ticket = false; // the hint contains a ticket; hinted_ticket() returns it
+    ShortNodeNumber hint_node{0}; // the node's number, if `hint` is RoutingHint::node
+    bool hint_ticket = false;     // the hint contains a ticket; hinted_ticket() returns it
     std::string name;
     std::vector<SettingChange> setting_changes; // by SET, RESET and DISCARD ALL, in the text's order
     // Some statement of the text sets, resets or shows one of pgbalancer's own settings (parsed_commands.h), or may do

@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 struct HintValue {
     RoutingHint hint = RoutingHint::none;
-    uint16_t node = 0;         // set if `hint` is RoutingHint::node
+    ShortNodeNumber node{0};   // set if `hint` is RoutingHint::node
     std::string_view ticket{}; // if not empty, `hint` is RoutingHint::none
 
     bool any() const { return hint != RoutingHint::none || !ticket.empty(); }

@@ -31,8 +31,8 @@ std::string time_text(int64_t wall_us) { return wall_us == 0 ? "-" : utc_time(wa
 std::string seconds_text(int64_t us) { return us == 0 ? "-" : fmt::format("{:.3f}", double(us) / 1e6); }
 
 std::string number_of(const SharedState &shared, int index) {
-    const int id = id_of_node(shared, index);
-    return id < 0 ? "-" : std::to_string(id);
+    const NodeNumber id = id_of_node(shared, index);
+    return !names_node(id) ? "-" : to_text(id);
 }
 
 // Without a primary, a standby's lag behind the last primary is shown, which helps to choose a successor.
@@ -71,7 +71,7 @@ std::string report_nodes(const SharedState &shared) {
     std::vector<TableRow> rows{{"node", "address", "status", "role", "weight", "timeline", "lag", "since", "remark"}};
     for (const NodeReport &report : read_node_reports(shared)) {
         const NodeSnapshot &node = report.snapshot;
-        rows.push_back({std::to_string(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
+        rows.push_back({to_text(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
                         std::string(name_of(node.status)),
                         std::string(name_of(node.role)) + (report.is_primary ? " *" : ""), weight_text(node.weight),
                         report.seen.timeline != 0 ? std::to_string(report.seen.timeline) : "-",

@@ -219,7 +219,7 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds drain_timeout, bool
     return {.code = AnswerCode::done, .message = fmt::format("{} is {}", name, name_of(node.published.status))};
 }
 
-void NodeTable::forget_weight(int id) {
+void NodeTable::forget_weight(NodeNumber id) {
     if (const int index = find_id(id); index >= 0) {
         at(index).weight.reset();
     }
@@ -265,7 +265,7 @@ void NodeTable::set_peer_role(PeerRole role) {
 void NodeTable::forget_leaders_numbers() {
     agreed_nodes_.clear();
     for (Node &node : nodes_) {
-        node.published.id_at_leader = -1;
+        node.published.id_at_leader = kNoNodeNumber;
     }
     is_outdated_ = true;
 }
@@ -294,8 +294,8 @@ int NodeTable::present_index(int index) const {
 }
 
 // Returns the number here of the server that has `number` in another configuration: the leader's, or an earlier one. If
-// no node has its address, it counts as moved and keeps its number, unless another known server has that (-1).
-int NodeTable::own_number(int number, std::span<const SavedNode> other) const {
+// no node has its address, it counts as moved and keeps its number, unless another known server has that (none).
+NodeNumber NodeTable::own_number(NodeNumber number, std::span<const SavedNode> other) const {
     const auto node = std::ranges::find(other, number, &SavedNode::id);
     if (node == other.end()) {
         return number;
@@ -304,7 +304,7 @@ int NodeTable::own_number(int number, std::span<const SavedNode> other) const {
         return id(index);
     }
     const auto has_the_number = [this, number](const SavedNode &known) { return id(find(known)) == number; };
-    return std::ranges::any_of(other, has_the_number) ? -1 : number;
+    return std::ranges::any_of(other, has_the_number) ? kNoNodeNumber : number;
 }
 
 NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
@@ -321,13 +321,13 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
             adoption.unknown_nodes.push_back(fmt::format("node {} ({}:{})", node.id, node.hostname, node.port));
             continue;
         }
-        if (const int here = at(index).published.id; here != node.id && adoption.misnumbered.empty()) {
+        if (const NodeNumber here = at(index).published.id; here != node.id && adoption.misnumbered.empty()) {
             adoption.misnumbered =
                 fmt::format("{} is node {} in this configuration, but node {} in the leader's configuration",
                             address_of(at(index).published), here, node.id);
         }
         // Two of the leader's nodes may have one address.
-        if (int32_t &there = at(index).published.id_at_leader; there != id(index)) {
+        if (NodeNumber &there = at(index).published.id_at_leader; there != id(index)) {
             there = node.id;
         }
         primary = node.id == agreed.primary ? index : primary;

@@ -270,25 +270,25 @@ void NodeTable::advance_history() {
         position_monotonic_us_ = history.lsn != before.lsn ? monotonic_now_us() : position_monotonic_us_;
     }
     // Another node takes writes, so the successor's timeline would lack them. This must not be forgotten in a crash.
-    if (history.successor >= 0 && primary_ >= 0 && id(primary_) != history.successor && !is_promoting()) {
+    if (names_node(history.successor) && primary_ >= 0 && id(primary_) != history.successor && !is_promoting()) {
         forget_successor();
     }
     shared_.note_lineage(history, lineage_.last_primary);
 }
 
 bool NodeTable::is_promoting() const {
-    return lineage_.history.successor >= 0 && (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0;
+    return names_node(lineage_.history.successor) && (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0;
 }
 
 int NodeTable::unsettled_promotion() const {
     const AcceptedHistory &history = lineage_.history;
     const bool is_back = primary_ >= 0 && id(primary_) == history.writer && id(primary_) != history.successor;
-    const bool was_asked = history.successor >= 0 && history.promotion_us != 0;
+    const bool was_asked = names_node(history.successor) && history.promotion_us != 0;
     return is_back && was_asked && peer_role_ == PeerRole::alone && promotes_ ? find_id(history.successor) : -1;
 }
 
 void NodeTable::forget_successor() {
-    lineage_.history.successor = -1;
+    lineage_.history.successor = kNoNodeNumber;
     lineage_.history.successor_lsn = 0;
     lineage_.history.gives_up_tail = false;
     lineage_.history.promotion_us = 0;

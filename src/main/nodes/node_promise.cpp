@@ -120,9 +120,10 @@ void NodeTable::update_record() {
         }
     }
     // A primary that is being replaced keeps its list, so that it cannot commit after its standbys have left.
-    const int successor = lineage_.history.successor;
-    const bool is_replaced = (shared_.hold() & kHoldFailover) != 0 ||
-                             ((shared_.hold() & kHoldSwitchover) != 0 && successor >= 0 && successor != id(primary_));
+    const NodeNumber successor = lineage_.history.successor;
+    const bool is_replaced =
+        (shared_.hold() & kHoldFailover) != 0 ||
+        ((shared_.hold() & kHoldSwitchover) != 0 && names_node(successor) && successor != id(primary_));
     next.server = promise_.is_managed && owns_promise() && !is_replaced ? primary_ : -1;
     next.is_wanted = wanted_mode_ != SynchronousMode::off;
     next.is_strict = wanted_mode_ == SynchronousMode::strict;

@@ -49,7 +49,7 @@ NodeTable::Node NodeTable::new_node(const BackendConfig &backend) {
     return node;
 }
 
-int NodeTable::find_id(int id) const {
+int NodeTable::find_id(NodeNumber id) const {
     const auto found =
         std::ranges::find_if(nodes_, [id](const Node &node) { return node.published.id == id && !node.removed; });
     return found == nodes_.end() ? -1 : static_cast<int>(found - nodes_.begin());
@@ -90,7 +90,7 @@ void NodeTable::follow_servers(const SavedNodes &before, const Config &config) {
     if (lineage_.last_primary < 0 || at(lineage_.last_primary).removed) {
         lineage_.last_primary = find_id(own_number(before.primary, known));
     }
-    if (const int number = own_number(id(agreed_primary_), known); number != id(agreed_primary_)) {
+    if (const NodeNumber number = own_number(id(agreed_primary_), known); number != id(agreed_primary_)) {
         agreed_primary_ = find_id(number);
     }
     const auto is_unchanged = [&](int index) {
@@ -148,7 +148,7 @@ SavedNodes NodeTable::saved_nodes() const {
     const CommitHolders holders = observed_holders(shared_);
     SavedNodes result{.epoch = epoch_,
                       .history = saved_history_,
-                      .primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id,
+                      .primary = lineage_.last_primary < 0 ? kNoNodeNumber : at(lineage_.last_primary).published.id,
                       .num_sync = holders.num_sync,
                       .synchronous_unknown = holders.is_unknown,
                       .nodes = {},

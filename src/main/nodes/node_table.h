@@ -34,7 +34,7 @@ struct NodeAnswer {
 
 // The state of a node that survives a restart of pgbalancer.
 struct SavedNode {
-    int id = 0;
+    NodeNumber id{0};
     std::string hostname;
     uint16_t port = 0;
     bool detached = false;
@@ -65,7 +65,7 @@ struct SavedPromise {
 struct SavedNodes {
     uint64_t epoch = 0;
     AcceptedHistory history = {};
-    int primary = -1;      // node number, not index; -1 = none
+    NodeNumber primary = kNoNodeNumber;
     uint32_t num_sync = 0; // for this field and the next, see observed_holders()
     bool synchronous_unknown = false;
     std::vector<SavedNode> nodes;
@@ -83,9 +83,9 @@ class NodeTable {
     int primary() const { return primary_; }
     const Lineage &lineage() const { return lineage_; }
     uint64_t epoch() const { return epoch_; } // number of the latest change of any node
-    // Convert a node number to its index in the table, and back. -1 means no node.
-    int find_id(int id) const;
-    int id(int index) const { return index < 0 ? -1 : at(index).published.id; }
+    // Convert a node number to its index in the table, and back. -1 and kNoNodeNumber mean no node.
+    int find_id(NodeNumber id) const;
+    NodeNumber id(int index) const { return index < 0 ? kNoNodeNumber : at(index).published.id; }
     // The health check on which the node's status rests. Shared memory may already have a later one.
     const NodeObservation &last_check(int index) const { return at(index).seen; }
 
@@ -145,7 +145,7 @@ class NodeTable {
     NodeAnswer set_weight(int index, double weight, double &former);
 
     // Drops the weight that an operator set for the node with this number. Takes effect at the next configure().
-    void forget_weight(int id);
+    void forget_weight(NodeNumber id);
 
     // Applies a reloaded configuration: weights, flags, and added or removed nodes.
     void configure(const Config &config);
@@ -251,7 +251,7 @@ class NodeTable {
     static Node new_node(const BackendConfig &backend);
     int configured_node_count() const;
     void assign_node_slots(const Config &config);
-    int own_number(int number, std::span<const SavedNode> other) const;
+    NodeNumber own_number(NodeNumber number, std::span<const SavedNode> other) const;
     void restore(const SavedNodes &saved, const Config &config);
     void restore(int index, const SavedNode &then);
     void follow_servers(const SavedNodes &before, const Config &config);

@@ -44,6 +44,11 @@ class JsonFields {
             value = found && std::in_range<T>(*found) ? static_cast<T>(*found) : if_missing;
         }
     }
+    void node(const char *name, NodeNumber &value) {
+        int32_t stored = to_integer(value);
+        number(name, stored, to_integer(kNoNodeNumber));
+        value = NodeNumber{stored};
+    }
     template <class Enum> void choice(const char *name, Enum &value, Enum last) {
         auto code = static_cast<uint8_t>(value);
         number(name, code);
@@ -77,9 +82,9 @@ void map_fields(JsonFields &fields, SavedNode &node);
 void map_fields(JsonFields &fields, AcceptedHistory &history);
 void map_fields(JsonFields &fields, Fork &fork);
 void map_fields(JsonFields &fields, GivenUpTail &tail);
-void map_fields(JsonFields &fields, Event &event);
-void map_fields(JsonFields &fields, Operation &operation);
-void map_fields(JsonFields &fields, Schedule &schedule);
+void map_fields(JsonFields &fields, SavedEvent &event);
+void map_fields(JsonFields &fields, SavedOperation &operation);
+void map_fields(JsonFields &fields, SavedSchedule &schedule);
 
 template <class Record> Json record_to_json(Record record) {
     JsonFields fields;
@@ -214,7 +219,7 @@ void map_fields(JsonFields &fields, Fork &fork) {
 
 void map_fields(JsonFields &fields, GivenUpTail &tail) {
     fields.number("timeline", tail.timeline);
-    fields.number("writer", tail.writer, -1);
+    fields.node("writer", tail.writer);
     fields.number("lsn", tail.lsn);
     fields.number("time_us", tail.time_us);
 }
@@ -228,8 +233,8 @@ void map_fields(JsonFields &fields, AcceptedHistory &history) {
     fields.number("next_xid", history.next_xid);
     fields.number("forks_of", history.forks.timeline);
     fields.list("forks", history.forks.list);
-    fields.number("writer", history.writer, -1);
-    fields.number("successor", history.successor, -1);
+    fields.node("writer", history.writer);
+    fields.node("successor", history.successor);
     fields.number("successor_lsn", history.successor_lsn);
     fields.flag("gives_up_tail", history.gives_up_tail);
     fields.number("promotion_us", history.promotion_us);
@@ -240,13 +245,13 @@ void map_fields(JsonFields &fields, AcceptedHistory &history) {
 void map_fields(JsonFields &fields, SavedNodes &cluster) {
     fields.number("epoch", cluster.epoch);
     map_identity(fields, cluster.history);
-    fields.number("primary", cluster.primary, -1);
+    fields.node("primary", cluster.primary);
     fields.number("num_sync", cluster.num_sync);
     fields.rare_flag("synchronous_unknown", cluster.synchronous_unknown);
 }
 
 void map_fields(JsonFields &fields, SavedNode &node) {
-    fields.number("node", node.id, -1);
+    fields.node("node", node.id);
     fields.text("hostname", node.hostname);
     fields.number("port", node.port);
     fields.flag("detached", node.detached);
@@ -265,11 +270,11 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     node.configured_weight = configured.value_or(0);
 }
 
-void map_fields(JsonFields &fields, Event &event) {
+void map_fields(JsonFields &fields, SavedEvent &event) {
     fields.number("number", event.number);
     fields.choice("type", event.type, kLastEventType);
-    fields.number("node", event.node, -1);
-    fields.number("old_primary", event.old_primary, -1);
+    fields.node("node", event.node);
+    fields.node("old_primary", event.old_primary);
     fields.number("epoch", event.epoch);
     fields.number("time_us", event.time_us);
     fields.number("duration_us", event.duration_us);
@@ -279,13 +284,13 @@ void map_fields(JsonFields &fields, Event &event) {
     fields.text("text", event.text);
 }
 
-void map_fields(JsonFields &fields, Operation &operation) {
+void map_fields(JsonFields &fields, SavedOperation &operation) {
     fields.number("number", operation.id);
     fields.choice("kind", operation.kind, OperationKind::restart);
     fields.choice("state", operation.state, OperationState::failed);
     fields.number("percent", operation.percent);
-    fields.number("node", operation.node, -1);
-    fields.number("old_primary", operation.old_primary, -1);
+    fields.node("node", operation.node);
+    fields.node("old_primary", operation.old_primary);
     fields.number("started_us", operation.started_us);
     fields.number("ended_us", operation.ended_us);
     fields.number("hold_us", operation.hold_us);
@@ -296,12 +301,12 @@ void map_fields(JsonFields &fields, Operation &operation) {
     fields.text("message", operation.message);
 }
 
-void map_fields(JsonFields &fields, Schedule &schedule) {
+void map_fields(JsonFields &fields, SavedSchedule &schedule) {
     fields.number("number", schedule.id);
     fields.choice("kind", schedule.kind, OperationKind::restart);
     fields.flag("force", schedule.force);
-    fields.number("node", schedule.node, -1);
-    fields.number("candidate", schedule.candidate, -1);
+    fields.node("node", schedule.node);
+    fields.node("candidate", schedule.candidate);
     fields.number("if_pending", schedule.conditions.pending);
     fields.choice("if_role", schedule.conditions.role, NodeRole::standby);
     fields.number("if_older_than", schedule.conditions.older_than);
@@ -325,18 +330,20 @@ constexpr int kVersion = 1;
 
 // ---- Node numbers and indexes ----
 
-int index_of(const Config &config, int number) {
+int index_of(const Config &config, NodeNumber number) {
     const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // no removed nodes at startup
     return found == config.backends.end() ? -1 : static_cast<int>(found - config.backends.begin());
 }
 
+template <class Record> auto with_indexes(const Config &config, const Record &saved) {
+    return convert_nodes(saved, [&config](NodeNumber number) { return index_of(config, number); });
+}
+
 // Restores a saved schedule if it is valid and its nodes are still configured. Otherwise logs that it is skipped.
-void restore_schedule(SharedState &shared, const Config &config, Schedule schedule) {
-    const int number = schedule.node;
-    const int candidate = std::exchange(schedule.candidate, index_of(config, schedule.candidate));
-    schedule.node = index_of(config, number);
+void restore_schedule(SharedState &shared, const Config &config, const SavedSchedule &saved) {
+    const Schedule schedule = with_indexes(config, saved);
     const bool known = schedule.kind == OperationKind::switchover || schedule.kind == OperationKind::restart;
-    if (schedule.id != 0 && known && schedule.node >= 0 && (candidate < 0 || schedule.candidate >= 0)) {
+    if (schedule.id != 0 && known && schedule.node >= 0 && (!names_node(saved.candidate) || schedule.candidate >= 0)) {
         shared.publish_schedule(schedule);
         return;
     }
@@ -397,14 +404,11 @@ SavedNodes StateFile::restore(SharedState &shared, const Config &config) const {
         return {};
     }
     shared.note_maintenance(state->maintenance_since_us);
-    for (Event &event : state->events) {
-        event.node = index_of(config, event.node);
-        event.old_primary = index_of(config, event.old_primary);
-        shared.restore_event(event);
+    for (const SavedEvent &event : state->events) {
+        shared.restore_event(with_indexes(config, event));
     }
-    for (Operation &operation : state->operations) {
-        operation.node = index_of(config, operation.node);
-        operation.old_primary = index_of(config, operation.old_primary);
+    for (const SavedOperation &saved : state->operations) {
+        Operation operation = with_indexes(config, saved);
         if (operation.state == OperationState::running) {
             operation.state = OperationState::failed;
             operation.message.set("pgbalancer stopped before the operation finished");
@@ -413,7 +417,7 @@ SavedNodes StateFile::restore(SharedState &shared, const Config &config) const {
             shared.publish_operation(operation);
         }
     }
-    for (const Schedule &schedule : state->schedules) {
+    for (const SavedSchedule &schedule : state->schedules) {
         restore_schedule(shared, config, schedule);
     }
     return std::move(state->nodes);
@@ -427,26 +431,19 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
                      .events = {},
                      .operations = {},
                      .maintenance_since_us = shared.maintenance_since_us(),
-                     .schedules = shared.schedules()};
+                     .schedules = {}};
     state.nodes.history = nodes.latest_history();
     for (SavedNode &node : state.nodes.nodes) {
         node.cascades = nodes.cascades(nodes.find_id(node.id));
         node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));
     }
-    for (Schedule &schedule : state.schedules) {
-        schedule.node = id_of_node(shared, schedule.node);
-        schedule.candidate = id_of_node(shared, schedule.candidate);
+    const auto number_at = [&shared](int index) { return id_of_node(shared, index); };
+    for (const Schedule &schedule : shared.schedules()) {
+        state.schedules.push_back(convert_nodes(schedule, number_at));
     }
-    shared.for_each_event([&](Event event) {
-        event.node = id_of_node(shared, event.node);
-        event.old_primary = id_of_node(shared, event.old_primary);
-        state.events.push_back(event);
-    });
-    shared.for_each_operation([&](Operation operation) {
-        operation.node = id_of_node(shared, operation.node);
-        operation.old_primary = id_of_node(shared, operation.old_primary);
-        state.operations.push_back(operation);
-    });
+    shared.for_each_event([&](const Event &event) { state.events.push_back(convert_nodes(event, number_at)); });
+    shared.for_each_operation(
+        [&](const Operation &operation) { state.operations.push_back(convert_nodes(operation, number_at)); });
     std::string text = write_state(state);
     if (text == written_) {
         return;
@@ -515,12 +512,12 @@ void map_agreed_node(JsonFields &fields, SavedNode &node) {
     node.drain_timeout = std::chrono::seconds(std::in_range<uint32_t>(seconds) ? seconds : 0);
 }
 
-void map_agreed_operation(JsonFields &fields, AgreedOperation &operation) {
+void map_agreed_operation(JsonFields &fields, SavedAgreedOperation &operation) {
     map_fields(fields, operation.published);
     fields.number("peer", operation.peer, -1);
     fields.number("hold", operation.hold);
     operation.hold &= kNodeHolds;
-    fields.number("promised", operation.promised, -1);
+    fields.node("promised", operation.promised);
     if (!fields.writing() || operation.promised_by != 0) {
         fields.number("promised_by", operation.promised_by);
     }
@@ -605,7 +602,7 @@ Result<AgreedSnapshot> read_agreed(std::string_view text) {
     }
     for (const Json &entry : root->member("events").elements()) {
         agreed.events.push_back(
-            {.revision = revision_in(entry), .event = record_from_json<Event>(entry.member("value"))});
+            {.revision = revision_in(entry), .event = record_from_json<SavedEvent>(entry.member("value"))});
     }
     return agreed;
 }
@@ -624,7 +621,8 @@ StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed
     return parts;
 }
 
-std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const Event> events, int self) {
+std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const SavedEvent> events,
+                          int self) {
     Json expect = Json::object();
     for (const auto &[name, revision] : expected) {
         expect.set(name.c_str(), revision);
@@ -636,7 +634,7 @@ std::string write_command(const StateParts &parts, const Revisions &expected, st
         }
     }
     Json list = Json::array();
-    for (Event event : events) {
+    for (SavedEvent event : events) {
         event.peer = self;
         list.add(record_to_json(event));
     }

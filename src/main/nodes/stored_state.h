@@ -10,6 +10,8 @@
 #include "shm/layout.h"
 #include "shm/shared_state.h"
 
+#include <array>
+#include <bit>
 #include <cstdint>
 #include <map>
 #include <span>
@@ -18,6 +20,35 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// ---- Records that name nodes by number ----
+
+using SavedEvent = BasicEvent<NodeNumber>;
+using SavedOperation = BasicOperation<NodeNumber>;
+using SavedSchedule = BasicSchedule<NodeNumber>;
+
+// Each function lists all fields of a record that name a node.
+template <class Node> std::array<Node *, 2> named_nodes(BasicEvent<Node> &event) {
+    return {&event.node, &event.old_primary};
+}
+template <class Node> std::array<Node *, 2> named_nodes(BasicOperation<Node> &operation) {
+    return {&operation.node, &operation.old_primary};
+}
+template <class Node> std::array<Node *, 2> named_nodes(BasicSchedule<Node> &schedule) {
+    return {&schedule.node, &schedule.candidate};
+}
+
+// Returns the record with numbers instead of indexes, or the reverse. `convert` looks up one node.
+template <template <class> class Record, class Node, class Convert>
+auto convert_nodes(Record<Node> record, Convert convert) {
+    auto converted = std::bit_cast<Record<decltype(convert(Node{}))>>(record);
+    const auto from = named_nodes(record);
+    const auto to = named_nodes(converted);
+    for (size_t i = 0; i < from.size(); i++) {
+        *to[i] = convert(*from[i]);
+    }
+    return converted;
+}
 
 // ---- The state file ----
 //
@@ -29,10 +60,10 @@ namespace pgbalancer {
 
 struct SavedState {
     SavedNodes nodes;
-    std::vector<Event> events;         // oldest first; `node` and `old_primary` are node numbers, not indexes
-    std::vector<Operation> operations; // also with node numbers
-    int64_t maintenance_since_us = 0;  // 0 = off
-    std::vector<Schedule> schedules;   // `node` and `candidate` are node numbers
+    std::vector<SavedEvent> events; // oldest first
+    std::vector<SavedOperation> operations;
+    int64_t maintenance_since_us = 0; // 0 = off
+    std::vector<SavedSchedule> schedules;
 };
 
 std::string write_state(const SavedState &state);
@@ -78,13 +109,13 @@ class StateFile {
 // fields that its version does not know. Put data that must survive this in a new part: unknown parts are left alone.
 
 // The latest operation on the servers, with what another pgbalancer needs to continue it.
-struct AgreedOperation {
-    Operation published;
+template <class Node> struct BasicAgreedOperation {
+    BasicOperation<Node> published;
     int peer = -1;     // number of the pgbalancer that runs the operation
     uint64_t hold = 0; // HoldReason flags; for this field and the next two, see main/operations/hold_policy.h
     // The node chosen for promotion, or -1. Until this node takes writes, no other may be promoted, unless this one is
     // lost. The promise remains even if the operation fails.
-    int promised = -1;
+    Node promised{-1};
     uint64_t promised_by = 0; // number of the operation that made the promise; 0 = none, or not recorded
     bool promoted = false;    // `published.node` takes writes
     bool asked = false;       // a recovery by request or auto_recovery, which a new leader starts again
@@ -95,11 +126,16 @@ struct AgreedOperation {
     int64_t restart_timeout_ms = 0;
     uint64_t restart_server = 0; // the primary's NodeObservation::server before that restart; 0 = not known
 };
+using AgreedOperation = BasicAgreedOperation<int32_t>; // names nodes by index
+using SavedAgreedOperation = BasicAgreedOperation<NodeNumber>;
+template <class Node> std::array<Node *, 3> named_nodes(BasicAgreedOperation<Node> &operation) {
+    return {&operation.published.node, &operation.published.old_primary, &operation.promised};
+}
 
 struct ClusterState {
     SavedNodes nodes; // stored in the parts `cluster`, `history`, `nodes` and `synchronous`
-    AgreedOperation operation;
-    std::vector<Schedule> schedules;
+    SavedAgreedOperation operation;
+    std::vector<SavedSchedule> schedules;
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned
     int64_t maintenance_since_us = 0; // 0 = off, here and in the next field
     int64_t paused_since_us = 0;
@@ -111,7 +147,7 @@ using Revisions = std::map<std::string, uint64_t, std::less<>>;
 
 struct AgreedEvent {
     uint64_t revision = 0;
-    Event event; // `peer` is the pgbalancer that reported the event
+    SavedEvent event; // `peer` is the pgbalancer that reported the event
 };
 
 struct AgreedSnapshot {
@@ -132,6 +168,7 @@ StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed
 
 // Builds a command that sets `parts` and appends `events`, provided that the parts in `expected` still have those
 // revisions. `self` is the number of the pgbalancer that reports the events.
-std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const Event> events, int self);
+std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const SavedEvent> events,
+                          int self);
 
 } // namespace pgbalancer

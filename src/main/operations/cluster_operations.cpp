@@ -108,7 +108,7 @@ NextCheck ClusterOperations::check() {
     if (resume_promotion()) {
         return running() || record_.promised == kMissingNode ? std::nullopt : std::optional(promotion_retry_at_);
     }
-    if (missing_.primary >= 0) {
+    if (names_node(missing_.primary)) {
         return std::nullopt; // the primary may be running, and the node that this pgbalancer last used is outdated
     }
     const bool maintenance = shared_.in_maintenance();
@@ -428,7 +428,7 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (std::string why = why_promise_forbids(record_, kind, node); !why.empty()) {
         return refuse(std::move(why));
     }
-    if (missing_.primary >= 0 && !(is_promotion(kind) && options.force)) {
+    if (names_node(missing_.primary) && !(is_promotion(kind) && options.force)) {
         return refuse(std::string(hold_owner().text.view()));
     }
     if (const NodeSnapshot target = node >= 0 ? snapshots()[node] : NodeSnapshot();

@@ -147,8 +147,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void hold_for_new_primary(bool on);
     // The numbers that the agreed state has for nodes which this configuration lacks.
     struct MissingNodes {
-        int promised = -1; // valid while the promised node is kMissingNode
-        int primary = -1;  // -1 = not missing. Otherwise writes are held here, and only a forced promotion may begin
+        NodeNumber promised = kNoNodeNumber; // valid while the promised node is kMissingNode
+        NodeNumber primary = kNoNodeNumber;  // if set, writes are held here, and only a forced promotion may begin
     };
     // `promised` is the index of the promised node, which a reload may have added, or else negative.
     void note_missing(MissingNodes missing, int promised);

@@ -35,25 +35,25 @@ uint64_t owner_of_promise(const AgreedOperation &record) {
 
 // ---- The nodes of the agreed state ----
 
-int renumbered(int number, std::span<const SavedNode> from, std::span<const SavedNode> to) {
+NodeNumber renumbered(NodeNumber number, std::span<const SavedNode> from, std::span<const SavedNode> to) {
     const auto known = std::ranges::find(from, number, &SavedNode::id);
-    int found = -1;
+    NodeNumber found = kNoNodeNumber;
     for (const SavedNode &node : to) {
         // Two nodes may have one address. The node with the same number is then preferred.
         if (known != from.end() && node.hostname == known->hostname && node.port == known->port &&
-            (found < 0 || node.id == number)) {
+            (!names_node(found) || node.id == number)) {
             found = node.id;
         }
     }
     return found;
 }
 
-int add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing) {
-    if (const int number = renumbered(missing.id, std::span(&missing, 1), nodes); number >= 0) {
+NodeNumber add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing) {
+    if (const NodeNumber number = renumbered(missing.id, std::span(&missing, 1), nodes); names_node(number)) {
         return number;
     }
     while (std::ranges::count(nodes, missing.id, &SavedNode::id) > 0) {
-        missing.id++;
+        missing.id = NodeNumber{to_integer(missing.id) + 1};
     }
     return nodes.emplace_back(std::move(missing)).id;
 }
@@ -146,7 +146,7 @@ CancelStep decide_cancel(const AgreedOperation &record, const CancelSituation &n
 
 // ---- Naming the owner ----
 
-HoldOwner describe_hold(const AgreedOperation &record, int promised_number) {
+HoldOwner describe_hold(const AgreedOperation &record, NodeNumber promised_number) {
     const Operation &last = record.published;
     HoldOwner owner;
     std::string text;

@@ -24,13 +24,13 @@ namespace pgbalancer {
 // As AgreedOperation::promised: the promised node is missing from this pgbalancer's configuration.
 inline constexpr int kMissingNode = -2;
 
-// Returns the number that `to` has for the server which is node `number` in `from`, or -1 if `to` lacks that server.
+// Returns the number that `to` has for the server which is node `number` in `from`, or none if `to` lacks that server.
 // Only the address identifies a server, because configurations may number their nodes differently.
-int renumbered(int number, std::span<const SavedNode> from, std::span<const SavedNode> to);
+NodeNumber renumbered(NodeNumber number, std::span<const SavedNode> from, std::span<const SavedNode> to);
 
 // Adds a node that this configuration lacks to the nodes that its leader proposes, so that the other pgbalancers keep
 // its address. Returns the node's number there.
-int add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing);
+NodeNumber add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing);
 
 // ---- The record ----
 
@@ -98,6 +98,6 @@ CancelStep decide_cancel(const AgreedOperation &record, const CancelSituation &n
 
 // Returns the owner of the hold, for health and `why`; they name it once hold_lasts() (shm/layout.h). The text is
 // empty if nothing is held. `promised_number` is the promised node's number, for the text.
-HoldOwner describe_hold(const AgreedOperation &record, int promised_number);
+HoldOwner describe_hold(const AgreedOperation &record, NodeNumber promised_number);
 
 } // namespace pgbalancer

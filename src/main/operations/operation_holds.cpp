@@ -65,7 +65,7 @@ void ClusterOperations::hold_for_new_primary(bool on) {
 // Publishes the holds of all owners. A new hold begins before an old one ends, so no session slips through.
 void ClusterOperations::apply_holds() {
     uint64_t reasons = session_holds(record_) | agreed_holds_;
-    if (missing_.primary >= 0 || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
+    if (names_node(missing_.primary) || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
         reasons |= kHoldFailover;
     }
     // While the end of a hold waits for agreement, its last owner stays published.
@@ -87,7 +87,7 @@ void ClusterOperations::apply_holds() {
 }
 
 HoldOwner ClusterOperations::hold_owner() const {
-    if (missing_.primary < 0) {
+    if (!names_node(missing_.primary)) {
         return describe_hold(record_,
                              record_.promised == kMissingNode ? missing_.promised : parts_.nodes.id(record_.promised));
     }

@@ -65,7 +65,7 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
                     refusal(request.tag, fmt::format("the node number is ambiguous: {}", misnumbered_)), -1);
                 return;
             }
-            *node = *node == -1 ? -1 : nodes_.id(*node);
+            *node = to_integer(nodes_.id(*node));
         }
     }
     if (!send_(ControlType::leader_request, std::as_bytes(std::span(&body, 1)), text.get())) {

@@ -140,7 +140,7 @@ void RequestHandler::find_nodes(RequestBody &request, const NodeTable &nodes) {
     for (int32_t *node : {&request.node, &request.leader}) {
         // An unknown node number must become an invalid index, not -1, which means "any node".
         if (*node != -1 && !is_about_peers(request.kind)) {
-            const int index = nodes.find_id(*node);
+            const int index = nodes.find_id(NodeNumber{*node});
             *node = index < 0 ? nodes.size() : index;
         }
     }

@@ -129,7 +129,7 @@ bool WatchdogClient::leads() const {
 }
 
 bool WatchdogClient::majority_finds_lost(int node) const {
-    const int number = parts_.nodes.id(node);
+    const NodeNumber number = parts_.nodes.id(node);
     const bool is_primary = node == parts_.nodes.agreed_primary();
     // A peer that does not list the node agrees only if no other peer reaches the node.
     bool is_reached = false;
@@ -303,13 +303,13 @@ void WatchdogClient::adopt_nodes(const SavedNodes &agreed) {
 
 void WatchdogClient::adopt_schedules(const ClusterState &agreed) {
     parts_.scheduler.note_last(agreed.last_schedule);
-    std::vector<Schedule> wanted = agreed.schedules;
-    std::erase_if(wanted, [this](Schedule &schedule) {
-        const bool any = schedule.candidate < 0;
-        schedule.node = index_of(schedule.node);
-        schedule.candidate = any ? -1 : index_of(schedule.candidate);
-        return schedule.id == 0 || schedule.node < 0 || (!any && schedule.candidate < 0);
-    });
+    std::vector<Schedule> wanted;
+    for (const SavedSchedule &saved : agreed.schedules) {
+        const Schedule schedule = convert_nodes(saved, [this](NodeNumber number) { return index_of(number); });
+        if (schedule.id != 0 && schedule.node >= 0 && (!names_node(saved.candidate) || schedule.candidate >= 0)) {
+            wanted.push_back(schedule);
+        }
+    }
     for (const Schedule &present : shared_.schedules()) {
         if (std::ranges::find(wanted, present.id, &Schedule::id) == wanted.end()) {
             shared_.withdraw_schedule(present);
@@ -331,10 +331,8 @@ void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
         if (agreed.revision <= seen_events_) {
             continue;
         }
-        Event event = agreed.event;
+        Event event = convert_nodes(agreed.event, [this](NodeNumber number) { return index_of(number); });
         event.peer = event.peer == self() ? -1 : event.peer;
-        event.node = index_of(event.node);
-        event.old_primary = index_of(event.old_primary);
         const bool known = std::ranges::any_of(present, [&event](const Event &other) {
             return other.peer == event.peer && other.time_us == event.time_us && other.type == event.type;
         });
@@ -346,19 +344,17 @@ void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
 }
 
 // Returns the index of the node that has this number in the agreed state, or -1 if this configuration lacks it.
-int WatchdogClient::index_of(int agreed_number) const {
-    return agreed_number < 0 ? -1
-                             : parts_.nodes.find_id(renumbered(agreed_number, agreed_.state.nodes.nodes,
-                                                               parts_.nodes.saved_nodes().nodes));
+int WatchdogClient::index_of(NodeNumber agreed_number) const {
+    return !names_node(agreed_number) ? -1
+                                      : parts_.nodes.find_id(renumbered(agreed_number, agreed_.state.nodes.nodes,
+                                                                        parts_.nodes.saved_nodes().nodes));
 }
 
 // Returns the agreed operation, with indexes in the node table instead of node numbers.
 AgreedOperation WatchdogClient::agreed_operation() const {
-    AgreedOperation operation = agreed_.state.operation;
-    const bool is_promised = operation.promised >= 0;
-    for (int *node : {&operation.published.node, &operation.published.old_primary, &operation.promised}) {
-        *node = index_of(*node);
-    }
+    AgreedOperation operation =
+        convert_nodes(agreed_.state.operation, [this](NodeNumber number) { return index_of(number); });
+    const bool is_promised = names_node(agreed_.state.operation.promised);
     operation.promised = is_promised && operation.promised < 0 ? kMissingNode : operation.promised;
     return operation;
 }
@@ -367,17 +363,17 @@ AgreedOperation WatchdogClient::agreed_operation() const {
 // when another leader's state is adopted (`adopts`): a leader may remove it, and any member may give it a new address.
 void WatchdogClient::find_missing_nodes(bool adopts) {
     const SavedNodes &cluster = agreed_.state.nodes;
-    const auto if_missing = [&](int number) -> std::optional<SavedNode> {
+    const auto if_missing = [&](NodeNumber number) -> std::optional<SavedNode> {
         const auto found = std::ranges::find(cluster.nodes, number, &SavedNode::id);
         return found != cluster.nodes.end() && index_of(number) < 0 ? std::optional(*found) : std::nullopt;
     };
     const bool is_other = adopts && parts_.config.backend_discovery.empty() &&
                           parts_.nodes.id(parts_.nodes.agreed_primary()) != cluster.primary;
     missing_primary_ = is_other || missing_primary_ ? if_missing(cluster.primary) : std::nullopt;
-    const int promised = agreed_.state.operation.promised;
+    const NodeNumber promised = agreed_.state.operation.promised;
     missing_promised_ = if_missing(promised).value_or(SavedNode{.id = promised, .hostname = {}});
-    parts_.operations.note_missing({.promised = promised, .primary = missing_primary_ ? missing_primary_->id : -1},
-                                   index_of(promised));
+    parts_.operations.note_missing(
+        {.promised = promised, .primary = missing_primary_ ? missing_primary_->id : kNoNodeNumber}, index_of(promised));
 }
 
 // ---- Proposing changes ----
@@ -395,7 +391,7 @@ void WatchdogClient::propose() {
         return;
     }
     const StateParts parts = differences(local_state(), agreed_);
-    const std::vector<Event> events = unproposed_events();
+    const std::vector<SavedEvent> events = unproposed_events();
     if (events.empty()) {
         agreed_event_ = shared_.last_event();
     }
@@ -458,28 +454,26 @@ void WatchdogClient::propose_again() {
 ClusterState WatchdogClient::local_state() const {
     const ClusterState &agreed = agreed_.state;
     const NodeTable &nodes = parts_.nodes;
+    const auto number_at = [&nodes](int index) { return nodes.id(index); };
+    const AgreedOperation &operation = parts_.operations.record();
     ClusterState state{.nodes = nodes.saved_nodes(),
-                       .operation = parts_.operations.record(),
-                       .schedules = shared_.schedules(),
+                       .operation = convert_nodes(operation, number_at),
+                       .schedules = {},
                        .last_schedule = agreed.last_schedule,
                        .maintenance_since_us = shared_.maintenance_since_us(),
                        .paused_since_us = parts_.requests.paused_since_us(),
                        .parameters = parameters_.agreed()};
-    AgreedOperation &operation = state.operation;
     const int primary = primary_to_agree();
     const bool is_new = primary >= 0 && (primary != nodes.agreed_primary() ||
                                          (operation.promoted && operation.published.node == primary));
     state.nodes.primary =
         missing_primary_ && !is_new ? add_missing_node(state.nodes.nodes, *missing_primary_) : nodes.id(primary);
-    operation.promised = operation.promised == kMissingNode ? add_missing_node(state.nodes.nodes, missing_promised_)
-                                                            : nodes.id(operation.promised);
-    for (int *node : {&operation.published.node, &operation.published.old_primary}) {
-        *node = nodes.id(*node);
+    if (operation.promised == kMissingNode) {
+        state.operation.promised = add_missing_node(state.nodes.nodes, missing_promised_);
     }
-    for (Schedule &schedule : state.schedules) {
+    for (const Schedule &schedule : shared_.schedules()) {
         state.last_schedule = std::max(state.last_schedule, schedule.id);
-        schedule.node = nodes.id(schedule.node);
-        schedule.candidate = nodes.id(schedule.candidate);
+        state.schedules.push_back(convert_nodes(schedule, number_at));
     }
     return state;
 }
@@ -510,16 +504,14 @@ int WatchdogClient::primary_to_agree() const {
 }
 
 // Returns the local events that concern the peers and are not agreed yet.
-std::vector<Event> WatchdogClient::unproposed_events() const {
-    std::vector<Event> events;
+std::vector<SavedEvent> WatchdogClient::unproposed_events() const {
+    std::vector<SavedEvent> events;
     const uint64_t last = shared_.last_event();
     for (uint64_t number = std::max(agreed_event_, last - std::min(last, kEventEntries)) + 1; number <= last;
          number++) {
         Event event;
         if (shared_.read_event(number, event) && concerns_all(event)) {
-            event.node = parts_.nodes.id(event.node);
-            event.old_primary = parts_.nodes.id(event.old_primary);
-            events.push_back(event);
+            events.push_back(convert_nodes(event, [this](int index) { return parts_.nodes.id(index); }));
         }
     }
     return events;
@@ -533,7 +525,7 @@ void WatchdogClient::poll_as_leader() {
 }
 
 bool WatchdogClient::awaits_agreed_result() const {
-    const AgreedOperation &agreed = agreed_.state.operation;
+    const SavedAgreedOperation &agreed = agreed_.state.operation;
     return leads_ && parts_.operations.record().promoted && agreed.published.state == OperationState::running &&
            (!agreed.promoted || agreed.published.kind == OperationKind::restart);
 }

@@ -173,7 +173,7 @@ class WatchdogClient {
     void adopt_nodes(const SavedNodes &agreed);
     void adopt_schedules(const ClusterState &agreed);
     void adopt_events(const std::vector<AgreedEvent> &events);
-    int index_of(int agreed_number) const;
+    int index_of(NodeNumber agreed_number) const;
     AgreedOperation agreed_operation() const;
     void find_missing_nodes(bool adopts);
     void read_parameters();
@@ -187,7 +187,7 @@ class WatchdogClient {
     ClusterState local_state() const;
     bool wants_other_primary() const;
     int primary_to_agree() const;
-    std::vector<Event> unproposed_events() const;
+    std::vector<SavedEvent> unproposed_events() const;
     void poll_as_leader();
     void publish_hold();
 

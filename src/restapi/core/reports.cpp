@@ -119,8 +119,8 @@ Json tags_json(const Config &config, int node) {
 }
 
 Json node_id_json(const SharedState &shared, int index) {
-    const int id = id_of_node(shared, index);
-    return id < 0 ? Json() : Json(id);
+    const NodeNumber id = id_of_node(shared, index);
+    return !names_node(id) ? Json() : Json(id);
 }
 
 Json event_json(const SharedState &shared, const Event &event) {

@@ -81,7 +81,7 @@ class RateSampler {
 // The load at one time.
 struct LoadSample {
     struct Node {
-        int id = 0; // N of backend_*N
+        NodeNumber id{0}; // N of backend_*N
         double queries_per_second = 0;
     };
     int64_t time_us = 0; // monotonic

@@ -28,9 +28,9 @@ struct ApiCall {
     HttpRequest request;
     HttpPeer peer;
     const ApiDefinition *definition = nullptr; // the API that answers the request
-    int node = -1;                      // N of backend_*N if the request is about one node (by port or path), else -1
-    const ApiRoute *route = nullptr;    // null if no route matches
-    std::vector<std::string> arguments; // values of the ":name" parts of the route's pattern
+    NodeNumber node = kNoNodeNumber;           // set if the request is about one node (by port or path)
+    const ApiRoute *route = nullptr;           // null if no route matches
+    std::vector<std::string> arguments;        // values of the ":name" parts of the route's pattern
     Caller caller;
     int64_t began_us = 0; // monotonic
     std::string detail;   // for the audit log: what was requested, without secrets
@@ -90,7 +90,7 @@ struct ApiDefinition {
 struct ApiPort {
     uint16_t port = 0;
     const ApiDefinition *definition = nullptr;
-    int node = -1; // N of backend_*N if the port is for one node only, else -1
+    NodeNumber node = kNoNodeNumber; // set if the port is for one node only
     bool operator==(const ApiPort &) const = default;
 };
 

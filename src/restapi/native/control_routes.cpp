@@ -188,7 +188,7 @@ Reply post_pool_reconnect(ApiServer &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    const int index = id ? index_of_node(api.shared(), *id) : -1;
+    const int index = id ? index_of_node(api.shared(), NodeNumber{*id}) : -1;
     if (id && index < 0) {
         return unknown_node(std::to_string(*id));
     }

@@ -370,7 +370,7 @@ Reply get_status(ApiServer &api, ApiCall &) {
 Json load_sample_json(const LoadSample &sample, int64_t wall_us) {
     Json nodes = Json::object();
     for (const LoadSample::Node &node : sample.nodes) {
-        nodes.set(std::to_string(node.id).c_str(), rounded(node.queries_per_second, 2));
+        nodes.set(to_text(node.id).c_str(), rounded(node.queries_per_second, 2));
     }
     Json errors = Json::object();
     for (size_t i = 0; i < kErrorClasses.size(); i++) {

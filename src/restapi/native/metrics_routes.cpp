@@ -56,7 +56,7 @@ class ClusterMetrics {
     // Writes a sample with the labels of the node, and perhaps one more. `ending` is a suffix of the metric's name.
     void node_sample(const NodeReport &node, auto value, MetricLabel label = {}, std::string_view ending = {}) {
         const std::string hostname = valid_utf8(node.snapshot.hostname.view());
-        text_.sample(ending, {{"node_id", std::to_string(node.snapshot.id)}, {"hostname", hostname}, label},
+        text_.sample(ending, {{"node_id", to_text(node.snapshot.id)}, {"hostname", hostname}, label},
                      static_cast<double>(value));
     }
     template <class Read>

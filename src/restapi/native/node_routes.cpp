@@ -118,7 +118,7 @@ Json node_json(const ApiServer &api, const NodeReport &node) {
 
 // Returns the index of the node whose number (N of backend_*N) is in the path, or -1 if there is none.
 int node_in_path(const ApiServer &api, const ApiCall &call) {
-    return index_of_node(api.shared(), parse_number<int>(call.arguments[0]).value_or(-1));
+    return index_of_node(api.shared(), NodeNumber{parse_number<int>(call.arguments[0]).value_or(-1)});
 }
 
 Reply get_nodes(ApiServer &api, ApiCall &) {
@@ -263,7 +263,7 @@ void read_restart_fields(BodyFields &body, RequestBody &request) {
 }
 
 Reply change_node(ApiServer &api, ApiCall &call, const RequestBody &request) {
-    const int id = id_of_node(api.shared(), request.node);
+    const NodeNumber id = id_of_node(api.shared(), request.node);
     return api.requests().send(call, request, [id](ApiCall &, const AnswerBody &answer) {
         return json_response(Json::object({{"status", "success"}, {"node_id", id}, {"message", message_of(answer)}}));
     });
@@ -374,7 +374,7 @@ Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    const int index = id ? index_of_node(api.shared(), *id) : -1;
+    const int index = id ? index_of_node(api.shared(), NodeNumber{*id}) : -1;
     if (id && index < 0) {
         return unknown_node(std::to_string(*id));
     }

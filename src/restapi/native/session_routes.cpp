@@ -43,7 +43,7 @@ constexpr SessionOrder kSessionOrders[] = {
 struct SessionQuery {
     std::vector<std::string_view> states;
     std::optional<std::string> user, database, application;
-    std::optional<int> node;
+    std::optional<NodeNumber> node;
     const SessionOrder *order = kSessionOrders;
     bool descends = false;
     size_t limit = SIZE_MAX;
@@ -68,8 +68,8 @@ Status SessionQuery::set(std::string_view name, std::string_view value) {
             states.push_back(*state);
         } while (!value.empty());
     } else if (name == "node") {
-        node = parse_number<int>(value);
-        if (node.value_or(-1) < 0) {
+        node = NodeNumber{parse_number<int>(value).value_or(-1)};
+        if (!names_node(*node)) {
             return Error{"node must be the number of a node"};
         }
     } else if (name == "sort") {
@@ -116,7 +116,7 @@ Json session_json(const ListedConnection &session, const ServerWaits &waits, boo
                          {"state", activity_name(session)},
                          {"detail", text_or_null(waits_at_server ? wait->second.text.view() : session.detail.view())},
                          {"seconds", static_cast<double>(session.activity_ms) / 1000},
-                         {"node", session.node_id < 0 ? Json() : Json(session.node_id)},
+                         {"node", !names_node(session.node_id) ? Json() : Json(session.node_id)},
                          {"server_pid", session.server_pid == 0 ? Json() : Json(session.server_pid)},
                          {"statement", with_statement ? text_or_null(session.statement) : Json()}});
 }

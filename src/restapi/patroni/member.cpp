@@ -96,13 +96,13 @@ std::vector<std::string> member_names(const Config &config) {
     const std::vector<std::string> renamed = names;
     for (size_t i = 0; i < names.size(); i++) {
         if (std::ranges::count(renamed, renamed[i]) > 1 && !renamed[i].empty()) {
-            names[i] += "-" + std::to_string(config.backends[i].id);
+            names[i] += "-" + to_text(config.backends[i].id);
         }
     }
     return names;
 }
 
-ClusterMember read_member(const ApiServer &api, int id) {
+ClusterMember read_member(const ApiServer &api, NodeNumber id) {
     const int index = index_of_node(api.shared(), id);
     return index < 0 ? ClusterMember() : member_at(api, index, member_names(api.config()));
 }

@@ -43,7 +43,7 @@ struct ClusterMember : NodeReport {
 std::vector<std::string> member_names(const Config &config);
 
 // `id` is the N of backend_*N.
-ClusterMember read_member(const ApiServer &api, int id);
+ClusterMember read_member(const ApiServer &api, NodeNumber id);
 // Returns all members, sorted by name.
 std::vector<ClusterMember> read_members(const ApiServer &api);
 

@@ -155,10 +155,12 @@ void add_lag(Json &json, const char *lag_name, const char *lsn_name, const std::
 }
 
 // The sum cannot overflow: a valid rest_api_patroni_port leaves room for the highest node number.
-uint16_t port_of(const Config &config, int id) { return static_cast<uint16_t>(config.rest_api_patroni_port + id); }
+uint16_t port_of(const Config &config, NodeNumber id) {
+    return static_cast<uint16_t>(config.rest_api_patroni_port + to_integer(id));
+}
 
 // Returns the base URL of that node's Patroni API, with the host name that the caller used.
-std::string patroni_url(const ApiServer &api, const ApiCall &call, int id) {
+std::string patroni_url(const ApiServer &api, const ApiCall &call, NodeNumber id) {
     const Config &config = api.config();
     const std::string *host = call.request.header("host");
     const std::string_view name = host != nullptr ? host_of(*host) : config.rest_api_hostname;
@@ -355,12 +357,12 @@ std::vector<ApiPort> patroni_ports(const ApiServer &api) {
     if (api.config().rest_api_patroni_port == 0) {
         return ports;
     }
-    const auto add = [&](int id) {
+    const auto add = [&](NodeNumber id) {
         ports.push_back({.port = port_of(api.config(), id), .definition = &patroni_api(), .node = id});
     };
-    add(0);
+    add(NodeNumber{0});
     for (const ClusterMember &member : read_members(api)) {
-        if (member.snapshot.id != 0) {
+        if (member.snapshot.id != NodeNumber{0}) {
             add(member.snapshot.id);
         }
     }

@@ -235,7 +235,7 @@ std::optional<Fingerprint> fingerprint(std::string_view sql, const FingerprintKe
     if (!sql.empty() && sql.front() <= '/') {
         if (const HintValue value = routing_hint(sql); value.any()) {
             constexpr uint64_t kTicket = 1U << 24; // only the presence of a ticket is hashed, not its value
-            hash.hint((value.ticket.empty() ? 0 : kTicket) | uint64_t{value.node} << 8 |
+            hash.hint((value.ticket.empty() ? 0 : kTicket) | static_cast<uint64_t>(value.node) << 8 |
                       static_cast<uint64_t>(value.hint));
         }
     }

@@ -25,7 +25,7 @@ HintValue parse_comment(std::string_view inside) {
     } else if (tokens.take("ticket", "=")) {
         return {.ticket = from_first_letter(tokens.rest().substr(0, tokens.rest().find_last_not_of(" \t\r\n\f") + 1))};
     } else if (const auto node = parse_number<uint16_t>(tokens.take("node", "=") ? tokens.next().text : "")) {
-        value = {.hint = RoutingHint::node, .node = *node};
+        value = {.hint = RoutingHint::node, .node = ShortNodeNumber{*node}};
     }
     return from_first_letter(tokens.rest()).empty() ? value : HintValue();
 }

@@ -209,7 +209,7 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         NodeObservation seen;
         NodeSnapshot node;
         const bool known = shared_.read_node(i, node) && node.status != NodeStatus::removed &&
-                           node.leaders_number() >= 0 && node.leaders_number() < 128;
+                           names_node(node.leaders_number()) && node.leaders_number() < NodeNumber{128};
         if (!shared_.read_observation(i, seen)) {
             seen = {};
         }
@@ -222,7 +222,7 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
             continue;
         }
         const size_t word = static_cast<size_t>(node.leaders_number()) / 64;
-        const uint64_t bit = uint64_t{1} << (node.leaders_number() % 64);
+        const uint64_t bit = uint64_t{1} << (to_integer(node.leaders_number()) % 64);
         found.known[word] |= bit;
         const bool stuck = unusable_since != 0 && now_us - unusable_since >= startup_grace_.count();
         const bool is_lost = seen.outcome == CheckOutcome::failed || stuck;
@@ -241,7 +241,7 @@ bool NodeVotes::sees_primary(const PeerHeartbeat &peer) const {
         return peer.sees_primary == 1;
     }
     // A peer that does not list the primary may take another server for it.
-    const int number = node.leaders_number();
+    const NodeNumber number = node.leaders_number();
     return contains(peer.known, number) &&
            (peer.sees_primary < 0 ? !contains(peer.lost, number) : peer.sees_primary == 1);
 }
@@ -277,7 +277,7 @@ int NodeVotes::primary_index() const {
 
 void NodeVotes::add_positions(PeerHeartbeat &heartbeat) const {
     heartbeat.history = shared_.accepted_history();
-    const int writer = heartbeat.history.writer;
+    const NodeNumber writer = heartbeat.history.writer;
     for (int i = 0; i < shared_.node_count(); i++) {
         NodeSnapshot node;
         if (!shared_.read_node(i, node) || node.status == NodeStatus::removed) {

@@ -176,8 +176,9 @@ class PeerTable {
 
 // A bit for each node number.
 using NodeNumberSet = std::array<uint64_t, 2>;
-constexpr bool contains(const NodeNumberSet &set, int node) {
-    return node >= 0 && node < 128 && (set[static_cast<size_t>(node) / 64] >> (node % 64) & 1) != 0;
+constexpr bool contains(const NodeNumberSet &set, NodeNumber node) {
+    const int bit = to_integer(node);
+    return bit >= 0 && bit < 128 && (set[static_cast<size_t>(bit) / 64] >> (bit % 64) & 1) != 0;
 }
 
 // What a heartbeat says about the nodes. It names them by the leader's numbers, which all peers know.

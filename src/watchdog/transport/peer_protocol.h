@@ -103,6 +103,7 @@ class PeerMessageWriter {
     explicit PeerMessageWriter(std::string_view kind) : text_(kind) { text_ += '\n'; }
 
     PeerMessageWriter &put(std::string_view name, std::string_view value);
+    PeerMessageWriter &put(std::string_view name, NodeNumber value) { return put(name, to_integer(value)); }
     template <std::integral Number> PeerMessageWriter &put(std::string_view name, Number value) { // a bool as 0 or 1
         return put(name, std::string_view(std::to_string(value)));
     }
@@ -130,6 +131,7 @@ class PeerMessageReader {
     // Reads a field into `value`. If the message lacks the field, a number keeps its value.
     void read(std::string_view name, std::string &value) const { value = text(name); }
     void read(std::string_view name, bool &value) const { value = number<int>(name) == 1; }
+    void read(std::string_view name, NodeNumber &value) const { value = NodeNumber{number(name, to_integer(value))}; }
     template <class Number> void read(std::string_view name, Number &value) const { value = number(name, value); }
     // Returns the text after the empty line. Its data() is null if the message has no such text.
     std::string_view enclosed() const { return enclosed_; }

@@ -354,9 +354,9 @@ class Cluster {
 
     Position position_of(int number) const {
         Position position{.history = instances_[number]->shared.accepted_history(), .known_us = now_us};
-        int32_t &writer = position.history.writer;
+        NodeNumber &writer = position.history.writer;
         const int node = instances_[number]->nodes.find_id(writer);
-        writer = node < 0 ? -1 : machines_[number].network.server_of[node];
+        writer = node < 0 ? kNoNodeNumber : NodeNumber{machines_[number].network.server_of[node]};
         return position;
     }
 
@@ -370,7 +370,7 @@ class Cluster {
             const AcceptedHistory &known = positions_.front().history;
             for (int number = 0; number < std::ssize(instances_); number++) {
                 const AcceptedHistory own = position_of(number).history;
-                if (own.writer >= 0 && is_same_history(own, known) && own.lsn < known.lsn) {
+                if (names_node(own.writer) && is_same_history(own, known) && own.lsn < known.lsn) {
                     servers_.violate(fmt::format("a peer's position has not arrived: pgbalancer {}", number));
                 }
             }

@@ -115,7 +115,7 @@ class Scenario final : private Cluster {
         config.backends.resize(static_cast<size_t>(servers_.count() - (lacks_one ? 1 : 0)), defaults.backends[0]);
         for (int id = 0; id < std::ssize(config.backends); id++) {
             const int server = differs && !lacks_one ? servers_.count() - 1 - id : id;
-            config.backends[id].id = id;
+            config.backends[id].id = NodeNumber{id};
             config.backends[id].hostname = config.backends[id].application_name = name_of_server(server);
         }
         if (differs) {
@@ -140,7 +140,7 @@ class Scenario final : private Cluster {
         std::vector<BackendConfig> &backends = machine.file.backends;
         std::rotate(backends.begin(), backends.begin() + 1, backends.end());
         for (int id = 0; BackendConfig & backend : backends) {
-            backend.id = id++;
+            backend.id = NodeNumber{id++};
         }
         TRACE("pgbalancer {} will have {} as node 0", machine.file.pgbalancer_node_id, backends[0].hostname);
     }

@@ -63,7 +63,7 @@ class SimulatedService {
         : text_(std::move(configuration)), shared_(make_state(config(), workers)), clients_move_(clients_move) {
         std::vector<NodeSnapshot> nodes(static_cast<size_t>(shared_.node_capacity()));
         for (size_t i = 0; i < nodes.size(); i++) {
-            nodes[i].id = static_cast<int>(i);
+            nodes[i].id = NodeNumber{static_cast<int>(i)};
             nodes[i].status = NodeStatus::up;
             nodes[i].role = i == 0 ? NodeRole::primary : NodeRole::standby;
             nodes[i].weight = i == 0 ? 0 : 1;

@@ -117,9 +117,9 @@ std::array<int, 3> shares(const Topology &nodes, LoadBalancing how, RouteSession
 }
 
 Topology three_nodes(double a, double b, double c) {
-    return Topology::of({{.id = 0, .up = true, .weight = a},
-                         {.id = 1, .up = true, .standby = true, .weight = b, .fresh_until_us = 10},
-                         {.id = 2, .up = true, .standby = true, .weight = c, .fresh_until_us = 10}},
+    return Topology::of({{.id = NodeNumber{0}, .up = true, .weight = a},
+                         {.id = NodeNumber{1}, .up = true, .standby = true, .weight = b, .fresh_until_us = 10},
+                         {.id = NodeNumber{2}, .up = true, .standby = true, .weight = c, .fresh_until_us = 10}},
                         0, true);
 }
 
@@ -137,9 +137,9 @@ TEST(reads_are_shared_by_weight) {
         {three_nodes(0.5, 0.25, 0.25), {}, {500, 250, 250}},
         {three_nodes(1, 1, 3), {.kind = Kind::primary, .ratio = 0.2F}, {200, 200, 600}},
         {three_nodes(1, 1, 3), {.kind = Kind::standby, .ratio = 0.6F}, {400, 150, 450}},
-        {three_nodes(1, 1, 3), {.kind = Kind::node, .node_id = 2, .ratio = 0.5F}, {250, 250, 500}},
-        {three_nodes(0, 1, 0), {.kind = Kind::node, .node_id = 1, .ratio = 0.5F}, {0, 1000, 0}},
-        {three_nodes(0, 0, 3), {.kind = Kind::node, .node_id = 1, .ratio = 0.25F}, {0, 250, 750}},
+        {three_nodes(1, 1, 3), {.kind = Kind::node, .node_id = ShortNodeNumber{2}, .ratio = 0.5F}, {250, 250, 500}},
+        {three_nodes(0, 1, 0), {.kind = Kind::node, .node_id = ShortNodeNumber{1}, .ratio = 0.5F}, {0, 1000, 0}},
+        {three_nodes(0, 0, 3), {.kind = Kind::node, .node_id = ShortNodeNumber{1}, .ratio = 0.25F}, {0, 250, 750}},
     };
     for (const bool per_statement : {true, false}) {
         for (const Case &c : cases) {
@@ -220,13 +220,14 @@ TEST(a_session_does_not_read_backwards) {
 
 // The next connection to the same node may reach another standby, so the rule for another node applies.
 TEST(a_session_does_not_read_backwards_behind_one_address) {
-    RoutingNode standby{.id = 1, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10};
+    RoutingNode standby{.id = NodeNumber{1}, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10};
     const auto next_node = [&standby](int64_t read_us) {
         RouteSession session;
         session.read_from = 1;
         session.read_server = 71;
         session.read_us = read_us;
-        return decide_route({}, session, Topology::of({{.id = 0, .up = true}, standby}, 0, true), {}, 0, 0).node;
+        return decide_route({}, session, Topology::of({{.id = NodeNumber{0}, .up = true}, standby}, 0, true), {}, 0, 0)
+            .node;
     };
     standby.servers.add(71);
     const int of_one = next_node(20);
@@ -241,9 +242,10 @@ TEST(a_session_does_not_read_backwards_behind_one_address) {
 
 // A ticket, from pgbalancer.ticket or from a hint, excludes every standby that has not replayed it.
 TEST(a_ticket_requires_a_wal_position) {
-    std::vector<RoutingNode> all = {{.id = 0, .up = true, .weight = 1},
-                                    {.id = 1, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10},
-                                    {.id = 2, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10}};
+    std::vector<RoutingNode> all = {
+        {.id = NodeNumber{0}, .up = true, .weight = 1},
+        {.id = NodeNumber{1}, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10},
+        {.id = NodeNumber{2}, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10}};
     all[1].visible_lsn = 100;
     all[2].visible_lsn = 200;
     const Topology nodes = Topology::of(all, 0, true);
@@ -251,7 +253,7 @@ TEST(a_ticket_requires_a_wal_position) {
     const auto met = [&](uint64_t of_session, uint64_t of_hint, RoutingHint hint = RoutingHint::none) {
         RouteSession session;
         session.visible_lsn = of_session;
-        const RoutingNeed need{.hint = hint, .hint_node = 1, .visible_lsn = of_hint};
+        const RoutingNeed need{.hint = hint, .hint_node = ShortNodeNumber{1}, .visible_lsn = of_hint};
         std::set<std::pair<int, RouteReason>> routes;
         RouteRandom rng(9);
         for (int i = 0; i < kRolls; i++) {
@@ -281,10 +283,11 @@ TEST(a_choice_is_made_again_when_nodes_change) {
     const LoadBalancing how;
     const Topology before = three_nodes(0, 1, 0);
     note_route(session, decide_route({}, session, before, how, 0, 0), before);
-    const Topology after = Topology::of({{.id = 0, .up = true},
-                                         {.id = 1, .up = true, .standby = true, .weight = 0, .fresh_until_us = 20},
-                                         {.id = 2, .up = true, .standby = true, .weight = 1, .fresh_until_us = 20}},
-                                        0, true, 2);
+    const Topology after =
+        Topology::of({{.id = NodeNumber{0}, .up = true},
+                      {.id = NodeNumber{1}, .up = true, .standby = true, .weight = 0, .fresh_until_us = 20},
+                      {.id = NodeNumber{2}, .up = true, .standby = true, .weight = 1, .fresh_until_us = 20}},
+                     0, true, 2);
     const int first = session.chosen;
     const Route second = decide_route({}, session, after, how, 0, 0);
     assert_int_equal(first, 1);
@@ -468,18 +471,19 @@ std::string describe(const RedirectTarget &target) {
     case Kind::none: return "none";
     case Kind::primary: return "primary";
     case Kind::standby: return "standby";
-    case Kind::node: return std::to_string(target.node_id);
+    case Kind::node: return to_text(widened(target.node_id));
     }
     return {};
 }
 
 TEST(the_application_beats_the_database_beats_the_user) {
     Config config;
-    config.user_redirect_preference_list = {{.pattern = "u.*", .kind = EntryKind::node, .node_id = 1},
-                                            {.pattern = "u2", .kind = EntryKind::node, .node_id = 2}};
+    config.user_redirect_preference_list = {{.pattern = "u.*", .kind = EntryKind::node, .node_id = ShortNodeNumber{1}},
+                                            {.pattern = "u2", .kind = EntryKind::node, .node_id = ShortNodeNumber{2}}};
     config.database_redirect_preference_list = {{.pattern = "d", .kind = EntryKind::standby, .ratio = 0.25}};
-    config.app_name_redirect_preference_list = {{.pattern = "psql", .kind = EntryKind::primary},
-                                                {.pattern = "", .kind = EntryKind::node, .node_id = 9}};
+    config.app_name_redirect_preference_list = {
+        {.pattern = "psql", .kind = EntryKind::primary},
+        {.pattern = "", .kind = EntryKind::node, .node_id = ShortNodeNumber{9}}};
     const RedirectPreferences preferences(config);
     struct Case {
         const char *user;

@@ -16,7 +16,7 @@ using namespace pgbalancer;
 
 NodeSnapshot node(int id, NodeStatus status, NodeRole role, uint64_t epoch, double weight = 1) {
     NodeSnapshot snapshot;
-    snapshot.id = id;
+    snapshot.id = NodeNumber{id};
     snapshot.status = status;
     snapshot.role = role;
     snapshot.epoch = epoch;
@@ -45,7 +45,7 @@ std::string describe(const Topology &nodes) {
     std::string text = "primary=" + std::to_string(nodes.primary()) + (nodes.any_standby() ? " any" : "");
     for (int i = 0; i < nodes.size(); i++) {
         const RoutingNode &n = nodes[i];
-        text += " | " + std::to_string(n.id) + (n.up ? " up" : " down") + (n.standby ? " standby" : "") + " " +
+        text += " | " + to_text(n.id) + (n.up ? " up" : " down") + (n.standby ? " standby" : "") + " " +
                 std::to_string(static_cast<int>(n.weight)) + " " + std::to_string(n.fresh_until_us) + " " +
                 (n.lag_known ? std::to_string(n.lag_bytes) : "?") + " " + std::to_string(n.delay_us);
     }
@@ -81,7 +81,7 @@ TEST(nodes_and_positions_are_read) {
     cluster.shared.publish_position(1, position(1, 77, 10, 20));
     cluster.shared.publish_position(2, position(1, 66, 11, 21));
     const std::string all = cluster.read();
-    const int found = cluster.nodes.find_id(4), missing = cluster.nodes.find_id(1);
+    const int found = cluster.nodes.find_id(NodeNumber{4}), missing = cluster.nodes.find_id(NodeNumber{1});
     assert_string_equal(nothing.c_str(), "primary=-1 | 0 down 0 0 ? -1 | 0 down 0 0 ? -1 | 0 down 0 0 ? -1");
     assert_string_equal(all.c_str(), "primary=0 any | 0 up 0 0 0 0 | 4 up standby 3 77 10 20 | 5 down 1 66 11 21");
     assert_int_equal(found, 1);

@@ -33,7 +33,7 @@ std::string joined(const std::vector<std::string> &names) {
 std::string slots(const Config &config) {
     std::vector<std::string> texts;
     for (const BackendConfig &backend : config.backends) {
-        texts.push_back(std::to_string(backend.id) + ":" + backend.hostname + (backend.removed ? "-" : ""));
+        texts.push_back(to_text(backend.id) + ":" + backend.hostname + (backend.removed ? "-" : ""));
     }
     return joined(texts);
 }
@@ -119,7 +119,8 @@ TEST(a_child_uses_the_supervisors_slots) {
     const Config found = config_after_reload(running, *load.config);
     assert_string_equal(slots(found).c_str(), "0:db 5:e 2:c 0:- 0:-");
     assert_true(found.backends[1].weight == 7);
-    assert_true(slots_of(found) == (std::vector<int>{0, 5, 2, -1, -1}));
+    assert_true(slots_of(found) ==
+                (std::vector{NodeNumber{0}, NodeNumber{5}, NodeNumber{2}, kNoNodeNumber, kNoNodeNumber}));
 }
 
 TEST(the_number_of_slots_is_limited) {

@@ -140,9 +140,10 @@ TEST(patterns_keep_their_backslashes) {
     const bool queries =
         config.primary_routing_query_pattern_list == std::vector<std::string>{"SELECT 'a';", "a\\.b\\\\", "c'd"};
     const bool names = config.read_only_function_list == std::vector<std::string>{"s\\.f"};
-    const bool redirects = config.user_redirect_preference_list ==
-                           std::vector<RedirectEntry>{
-                               {.pattern = "a\\.b", .kind = RedirectEntry::Kind::standby, .node_id = 0, .ratio = 0.5}};
+    const bool redirects =
+        config.user_redirect_preference_list ==
+        std::vector<RedirectEntry>{
+            {.pattern = "a\\.b", .kind = RedirectEntry::Kind::standby, .node_id = ShortNodeNumber{0}, .ratio = 0.5}};
     assert_true(queries);
     assert_true(names);
     assert_true(redirects);

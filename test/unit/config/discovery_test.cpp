@@ -24,9 +24,8 @@ std::string nodes_of(const ConfigLoad &load) {
     std::string text = load.config ? "" : problems_of(load);
     for (size_t i = 0; load.config && i < load.config->backends.size(); i++) {
         const BackendConfig &backend = load.config->backends[i];
-        text += (i == 0 ? "" : " ") + std::to_string(backend.id) + ":" + backend.application_name + "=" +
-                backend.hostname + ":" + std::to_string(backend.port) + "/" +
-                std::to_string(static_cast<int>(backend.weight));
+        text += (i == 0 ? "" : " ") + to_text(backend.id) + ":" + backend.application_name + "=" + backend.hostname +
+                ":" + std::to_string(backend.port) + "/" + std::to_string(static_cast<int>(backend.weight));
     }
     return text;
 }

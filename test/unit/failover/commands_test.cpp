@@ -9,7 +9,7 @@ using namespace pgbalancer;
 
 BackendConfig node(int id, const char *host, uint16_t port, const char *directory, const char *name) {
     BackendConfig config;
-    config.id = id;
+    config.id = NodeNumber{id};
     config.hostname = host;
     config.port = port;
     config.data_directory = directory;

@@ -16,14 +16,19 @@ constexpr AcceptedHistory kAccepted{.system_identifier = 7,
                                     .timeline = 2,
                                     .lsn = 900,
                                     .forks = kSecond,
-                                    .writer = 1,
-                                    .given_up = {GivenUpTail{.timeline = 1, .writer = 0, .time_us = 1}}};
+                                    .writer = NodeNumber{1},
+                                    .given_up = {GivenUpTail{.timeline = 1, .writer = NodeNumber{0}, .time_us = 1}}};
 
 ServerHistory a_standby(uint32_t timeline, uint64_t lsn, const Forks &forks = {}) {
-    return {.id = 2, .system_identifier = 7, .timeline = timeline, .lsn = lsn, .forks = forks};
+    return {.id = NodeNumber{2}, .system_identifier = 7, .timeline = timeline, .lsn = lsn, .forks = forks};
 }
 ServerHistory a_primary(int id, uint32_t timeline, uint64_t lsn, const Forks &forks = {}) {
-    return {.id = id, .is_primary = true, .system_identifier = 7, .timeline = timeline, .lsn = lsn, .forks = forks};
+    return {.id = NodeNumber{id},
+            .is_primary = true,
+            .system_identifier = 7,
+            .timeline = timeline,
+            .lsn = lsn,
+            .forks = forks};
 }
 ServerHistory promoted_at(uint64_t lsn, ServerHistory server) {
     server.promoted_lsn = lsn;
@@ -91,7 +96,7 @@ TEST(a_server_is_related_to_the_record) {
 
 TEST(only_the_successor_may_lack_the_last_position) {
     AcceptedHistory accepted = kAccepted;
-    accepted.successor = 2;
+    accepted.successor = NodeNumber{2};
     assert_true(relate(accepted, a_primary(2, 3, 850, third_from(800))) == Relation::ahead);
     assert_true(relate(accepted, a_primary(0, 3, 850, third_from(800))) == Relation::diverged);
 }
@@ -114,14 +119,14 @@ TEST(another_server_may_show_more_than_the_record) {
 TEST(only_a_promotion_by_pgbalancer_gives_up_a_tail) {
     const ServerHistory promoted = promoted_at(900, a_primary(2, 3, 950));
     AcceptedHistory expecting = kAccepted;
-    expecting.successor = 2;
+    expecting.successor = NodeNumber{2};
     expecting.gives_up_tail = true;
     expecting.promotion_us = 1;
     const AcceptedHistory by_failover = advance(expecting, promoted);
     const AcceptedHistory by_hand = advance(kAccepted, promoted);
     const ServerHistory old = a_primary(1, 2, 990, kSecond);
-    assert_true(by_failover.timeline == 3 && by_failover.lsn == 950 && by_failover.writer == 2);
-    assert_true(by_failover.successor < 0 && by_failover.generation == kAccepted.generation);
+    assert_true(by_failover.timeline == 3 && by_failover.lsn == 950 && by_failover.writer == NodeNumber{2});
+    assert_true(!names_node(by_failover.successor) && by_failover.generation == kAccepted.generation);
     assert_true(relate(by_failover, a_standby(2, 901)) == Relation::diverged);
     assert_true(why_not_overwritten(by_failover, old, false).empty());
     assert_true(why_not_overwritten(by_hand, old, false).starts_with("no failover by pgbalancer"));

@@ -14,7 +14,8 @@ struct Scene {
     SynchronousPolicy policy;
     SynchronousPromise stored{.is_managed = true};
     bool is_own = false;
-    std::vector<StandbyFacts> standbys{{.node = 1, .id = 1, .name = "a"}, {.node = 2, .id = 2, .name = "b"}};
+    std::vector<StandbyFacts> standbys{{.node = 1, .id = NodeNumber{1}, .name = "a"},
+                                       {.node = 2, .id = NodeNumber{2}, .name = "b"}};
     PrimarySample sample{.checkpointer_is_current = true,
                          .senders = {{.pid = 1, .name = "a", .streams = true, .flushed_lsn = 100},
                                      {.pid = 2, .name = "b", .streams = true, .flushed_lsn = 100}},

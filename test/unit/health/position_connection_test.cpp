@@ -149,7 +149,7 @@ const std::string kForbidden = error("42501", "permission denied") + kReadyForQu
 struct Fixture : PositionConnection::Owner {
     EventLoop loop;
     ScriptedServer server{loop};
-    PositionConnection link{loop, 0, 0, *this};
+    PositionConnection link{loop, 0, NodeNumber{0}, *this};
     int answers = 0;
     int losses = 0;
     PositionSample last;

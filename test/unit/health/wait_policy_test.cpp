@@ -129,9 +129,9 @@ TEST(each_state_has_its_cause_and_command) {
         {"a busy, full server", [](FullPool &p) { p.facts.limit = QueueLimit::server; }, server_full, ""},
         {"a lock fills the server", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.block(100); }, lock_holder, "bctl sessions cancel 10"},
         {"a name that cannot be printed", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.facts.server_limit = ServerLimit::role; p.facts.pools[0].user = "a\nb"; }, server_full, ""},
-        {"a lost primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = 0, .successor = 2}; }, no_primary, "bctl nodes promote 2"},
-        {"a starting primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = 0, .status = NodeStatus::starting, .successor = 2}; }, no_primary, ""},
-        {"a failover", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.activity = "a failover is running", .successor = 2}; }, no_primary, ""},
+        {"a lost primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = NodeNumber{0}, .successor = NodeNumber{2}}; }, no_primary, "bctl nodes promote 2"},
+        {"a starting primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = NodeNumber{0}, .status = NodeStatus::starting, .successor = NodeNumber{2}}; }, no_primary, ""},
+        {"a failover", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.activity = "a failover is running", .successor = NodeNumber{2}}; }, no_primary, ""},
         {"a pause", [](FullPool &p) { p.facts.limit = QueueLimit::pause; p.run_slowly(); }, paused, "bctl resume"},
     };
     // clang-format on

@@ -109,14 +109,15 @@ TEST(any_attempt_stands_for_the_promise_in_a_cancel_request) {
 }
 
 TEST(a_server_is_identified_by_its_address) {
-    const std::vector<SavedNode> agreed = {{.id = 0, .hostname = "a"}, {.id = 1, .hostname = "b"}};
-    std::vector<SavedNode> own = {{.id = 1, .hostname = "a"}};
-    assert_int_equal(renumbered(0, agreed, own), 1);
-    assert_int_equal(renumbered(1, agreed, own), -1);
-    assert_int_equal(renumbered(7, agreed, own), -1);
+    const std::vector<SavedNode> agreed = {{.id = NodeNumber{0}, .hostname = "a"},
+                                           {.id = NodeNumber{1}, .hostname = "b"}};
+    std::vector<SavedNode> own = {{.id = NodeNumber{1}, .hostname = "a"}};
+    assert_int_equal(renumbered(NodeNumber{0}, agreed, own), 1);
+    assert_int_equal(renumbered(NodeNumber{1}, agreed, own), -1);
+    assert_int_equal(renumbered(NodeNumber{7}, agreed, own), -1);
     assert_int_equal(add_missing_node(own, agreed[1]), 2);
     assert_int_equal(add_missing_node(own, agreed[1]), 2);
-    assert_int_equal(renumbered(2, own, agreed), 1);
+    assert_int_equal(renumbered(NodeNumber{2}, own, agreed), 1);
 }
 
 // The earlier release has no `promised_by`, and may have dropped the hold for a restart.
@@ -127,8 +128,8 @@ TEST(the_promise_of_an_earlier_release_holds_writes) {
                     R"("number":4,"old_primary":0,"peer":0,"percent":30,"phase":"","promised":1,)"
                     R"("promoted":false,"started_us":1,"state":2}}},"events":[]})");
     assert_true(bool(agreed));
-    const AgreedOperation &record = agreed->state.operation;
-    const HoldOwner owner = describe_hold(record, 1);
+    const AgreedOperation record = convert_nodes(agreed->state.operation, to_integer);
+    const HoldOwner owner = describe_hold(record, NodeNumber{1});
     assert_int_equal(session_holds(record), kHoldFailover);
     assert_true(owner.is_stuck && owner.operation == 4);
     assert_int_equal(record.published.waited_us(), 42000);

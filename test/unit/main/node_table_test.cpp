@@ -17,9 +17,9 @@ std::chrono::nanoseconds now;
 Config two_nodes() {
     Config config;
     config.backends.resize(2);
-    config.backends[0].id = 0;
+    config.backends[0].id = NodeNumber{0};
     config.backends[0].hostname = "first";
-    config.backends[1].id = 7;
+    config.backends[1].id = NodeNumber{7};
     config.backends[1].hostname = "second";
     config.backends[1].weight = 3;
     return config;
@@ -102,7 +102,7 @@ struct Fixture {
     NodeSnapshot snapshot(int node) {
         NodeSnapshot result;
         if (!shared.read_node(node, result)) {
-            result.id = -1;
+            result.id = kNoNodeNumber;
         }
         return result;
     }
@@ -643,13 +643,13 @@ TEST(nodes_come_and_go) {
     Config next = f.config;
     next.backends[1].removed = true;
     next.backends.push_back(next.backends[0]);
-    next.backends[2].id = 9;
+    next.backends[2].id = NodeNumber{9};
     f.table.configure(next);
     const NodeStatus removed = f.status(1);
     const NodeStatus added = f.status(2);
     const int count = f.shared.node_count();
-    const int found = f.table.find_id(9);
-    const int lost = f.table.find_id(7);
+    const int found = f.table.find_id(NodeNumber{9});
+    const int lost = f.table.find_id(NodeNumber{7});
     const bool heard = f.see(1, kPrimary);
     f.see(2, kStandby);
     next.backends[1].removed = false;
@@ -673,7 +673,7 @@ TEST(a_slot_may_be_reused_by_another_node) {
     next.backends[1].removed = true;
     f.table.configure(next);
     next.backends[1].removed = false;
-    next.backends[1].id = 9;
+    next.backends[1].id = NodeNumber{9};
     next.backends[1].hostname = "192.0.2.9";
     f.table.configure(next);
     const NodeStatus given = f.status(1);
@@ -683,7 +683,8 @@ TEST(a_slot_may_be_reused_by_another_node) {
     int of_former = 0;
     f.shared.for_each_event(
         [&](const Event &event) { of_former += event.node == 1 && event.text.view().ends_with("-> removed") ? 1 : 0; });
-    assert_true(given == NodeStatus::connecting && published.id == 9 && published.hostname.view() == "192.0.2.9");
+    assert_true(given == NodeStatus::connecting && published.id == NodeNumber{9} &&
+                published.hostname.view() == "192.0.2.9");
     assert_int_equal(f.shared.node_counters(0, 1).selects.load(), 0);
     assert_int_equal(of_former, 0);
     assert_false(known);
@@ -821,7 +822,7 @@ Config three_nodes() {
     config.backends.resize(3);
     for (int i = 0; i < 3; i++) {
         BackendConfig &backend = config.backends[static_cast<size_t>(i)];
-        backend.id = i;
+        backend.id = NodeNumber{i};
         backend.hostname = "db" + std::to_string(i);
         backend.weight = 1;
     }
@@ -872,7 +873,7 @@ TEST(another_primary_takes_writes_at_once) {
     PeerFixture f(NodeTable::PeerRole::follows);
     SavedNodes agreed = leaders_view();
     f.table.adopt(agreed);
-    agreed.primary = 2;
+    agreed.primary = NodeNumber{2};
     agreed.epoch = 1000;
     f.table.adopt(agreed);
     const NodeSnapshot successor = f.snapshot(2);
@@ -987,9 +988,9 @@ TEST(an_agreed_primary_that_is_the_former_primary_here_is_not_used) {
 
 TEST(unknown_agreed_nodes_are_ignored) {
     SavedNodes agreed = leaders_view();
-    agreed.nodes[0].id = 9; // numbers of discovered nodes may differ
+    agreed.nodes[0].id = NodeNumber{9}; // numbers of discovered nodes may differ
     agreed.nodes[1].port = 1;
-    agreed.primary = 9;
+    agreed.primary = NodeNumber{9};
     PeerFixture f(NodeTable::PeerRole::follows);
     const NodeTable::Adoption adoption = f.table.adopt(agreed);
     assert_int_equal(adoption.unknown_nodes.size(), 1);

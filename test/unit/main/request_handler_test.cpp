@@ -56,8 +56,8 @@ struct Operator final : Requester {
 Config primary_and_standby(int primary_id, int standby_id) {
     Config config;
     config.backends.resize(2);
-    config.backends[0].id = primary_id;
-    config.backends[1].id = standby_id;
+    config.backends[0].id = NodeNumber{primary_id};
+    config.backends[1].id = NodeNumber{standby_id};
     return config;
 }
 

@@ -15,11 +15,11 @@ SavedState example() {
     SavedState state;
     state.nodes = {.epoch = 12,
                    .history = {.system_identifier = 18446744073709551615ULL, .timeline = 3},
-                   .primary = 7,
+                   .primary = NodeNumber{7},
                    .num_sync = 2,
                    .synchronous_unknown = true,
                    .nodes = {}};
-    state.nodes.nodes.push_back({.id = 7,
+    state.nodes.nodes.push_back({.id = NodeNumber{7},
                                  .hostname = "db\"7",
                                  .port = 5433,
                                  .detached = true,
@@ -27,33 +27,33 @@ SavedState example() {
                                  .synchronous = true,
                                  .weight = 0.25,
                                  .configured_weight = 1});
-    state.nodes.nodes.push_back({.id = 9, .hostname = "/run", .port = 1, .detached = false, .weight = {}});
-    Event event;
+    state.nodes.nodes.push_back({.id = NodeNumber{9}, .hostname = "/run", .port = 1, .detached = false, .weight = {}});
+    SavedEvent event;
     event.number = 300;
     event.type = EventType::failover;
-    event.node = 7;
+    event.node = NodeNumber{7};
     event.duration_us = 5000;
     event.text.set("up -> quarantined: \xc3"); // cut within a character
     state.events.push_back(event);
-    Operation operation;
+    SavedOperation operation;
     operation.id = 4;
     operation.kind = OperationKind::switchover;
     operation.state = OperationState::running;
     operation.message.set("on its way");
     state.operations.push_back(operation);
     state.maintenance_since_us = 1700000000000000;
-    Schedule schedule;
+    SavedSchedule schedule;
     schedule.id = 298;
     schedule.kind = OperationKind::restart;
     schedule.force = true;
-    schedule.node = 7;
+    schedule.node = NodeNumber{7};
     schedule.conditions = {.pending = 1, .role = NodeRole::standby, .older_than = 160004};
     schedule.seconds = 30;
     schedule.at_us = 1798077600000000;
     state.schedules.push_back(schedule);
     schedule.id = 299;
     schedule.kind = OperationKind::switchover;
-    schedule.candidate = 9;
+    schedule.candidate = NodeNumber{9};
     state.schedules.push_back(schedule);
     return state;
 }
@@ -126,9 +126,9 @@ constexpr const char *kOfFirstRelease = R"({
 TEST(files_of_the_first_release_are_read) {
     const auto read = read_state(kOfFirstRelease);
     assert_true(static_cast<bool>(read));
-    assert_true(read->nodes.epoch == 4 && read->nodes.primary == -1 && read->nodes.nodes.size() == 2);
+    assert_true(read->nodes.epoch == 4 && read->nodes.primary == kNoNodeNumber && read->nodes.nodes.size() == 2);
     const SavedNode &node = read->nodes.nodes[1];
-    assert_true(node.id == 1 && node.hostname == "db1.example.com" && node.port == 5433 && node.detached);
+    assert_true(node.id == NodeNumber{1} && node.hostname == "db1.example.com" && node.port == 5433 && node.detached);
     assert_true(node.weight == 0.25 && node.configured_weight == 1 && !read->nodes.nodes[0].detached);
     assert_int_equal(read->events.size(), 3);
     assert_true(read->events[0].type == EventType::node_status && read->events[1].type == EventType::node_weight);
@@ -140,11 +140,12 @@ TEST(the_written_state_is_read_back) {
     const auto read = read_state(write_state(example()));
     assert_true(static_cast<bool>(read));
     assert_true(read->nodes.epoch == 12 && read->nodes.history.system_identifier == 18446744073709551615ULL);
-    assert_true(read->nodes.history.timeline == 3 && read->nodes.primary == 7 && read->nodes.num_sync == 2);
+    assert_true(read->nodes.history.timeline == 3 && read->nodes.primary == NodeNumber{7} && read->nodes.num_sync == 2);
     assert_true(read->nodes.synchronous_unknown);
     assert_int_equal(read->nodes.nodes.size(), 2);
     const SavedNode &node = read->nodes.nodes[0];
-    assert_true(node.id == 7 && node.hostname == "db\"7" && node.port == 5433 && node.detached && node.diverged);
+    assert_true(node.id == NodeNumber{7} && node.hostname == "db\"7" && node.port == 5433 && node.detached &&
+                node.diverged);
     assert_true(node.weight == 0.25 && node.configured_weight == 1 && node.synchronous);
     assert_false(read->nodes.nodes[1].weight.has_value());
     assert_true(read->maintenance_since_us == 1700000000000000);
@@ -152,26 +153,29 @@ TEST(the_written_state_is_read_back) {
     assert_true(read->events[0].number == 300 && read->events[0].type == EventType::failover);
     assert_true(read->events[0].text.view() == "up -> quarantined: ?");
     assert_int_equal(read->schedules.size(), 2);
-    const Schedule &schedule = read->schedules[0];
-    assert_true(schedule.id == 298 && schedule.kind == OperationKind::restart && schedule.force && schedule.node == 7);
+    const SavedSchedule &schedule = read->schedules[0];
+    assert_true(schedule.id == 298 && schedule.kind == OperationKind::restart && schedule.force &&
+                schedule.node == NodeNumber{7});
     assert_true(schedule.conditions == example().schedules[0].conditions && schedule.seconds == 30);
-    assert_true(schedule.at_us == 1798077600000000 && schedule.candidate == -1 && read->schedules[1].candidate == 9);
+    assert_true(schedule.at_us == 1798077600000000 && schedule.candidate == kNoNodeNumber &&
+                read->schedules[1].candidate == NodeNumber{9});
     assert_int_equal(read->operations.size(), 1);
     assert_true(read->operations[0].id == 4 && read->operations[0].message.view() == "on its way");
 }
 
-constexpr AcceptedHistory kHistory{.system_identifier = 7,
-                                   .timeline = 3,
-                                   .lsn = 0x1600000000,
-                                   .record_lsn = 0x15FFFFFFE0,
-                                   .next_xid = 0x200000007,
-                                   .forks = {.timeline = 3, .list = {Fork{2, 900}, Fork{1, 500}}},
-                                   .writer = 4,
-                                   .successor = 5,
-                                   .gives_up_tail = true,
-                                   .promotion_us = 1700000000000001,
-                                   .given_up = {GivenUpTail{.timeline = 2, .writer = 6, .time_us = 1700000000000000}},
-                                   .generation = 8};
+constexpr AcceptedHistory kHistory{
+    .system_identifier = 7,
+    .timeline = 3,
+    .lsn = 0x1600000000,
+    .record_lsn = 0x15FFFFFFE0,
+    .next_xid = 0x200000007,
+    .forks = {.timeline = 3, .list = {Fork{2, 900}, Fork{1, 500}}},
+    .writer = NodeNumber{4},
+    .successor = NodeNumber{5},
+    .gives_up_tail = true,
+    .promotion_us = 1700000000000001,
+    .given_up = {GivenUpTail{.timeline = 2, .writer = NodeNumber{6}, .time_us = 1700000000000000}},
+    .generation = 8};
 
 // Returns the text of an agreed state with these parts.
 std::string agreed_text(const StateParts &parts) {
@@ -209,7 +213,7 @@ TEST(the_position_of_a_standby_is_saved_but_not_agreed) {
 
 TEST(the_state_of_an_earlier_release_starts_a_history_without_a_position) {
     const std::string cluster = R"("epoch": 4, "system_identifier": "7", "timeline": 4, "primary": 2, "num_sync": 0)";
-    const AcceptedHistory expected{.system_identifier = 7, .timeline = 4, .writer = 2};
+    const AcceptedHistory expected{.system_identifier = 7, .timeline = 4, .writer = NodeNumber{2}};
     const auto saved = read_state(R"({"version": 1, )" + cluster + "}");
     const auto agreed = read_agreed(agreed_text({{"cluster", "{" + cluster + "}"}}));
     assert_true(saved && saved->nodes.history == expected);
@@ -235,7 +239,8 @@ TEST(invalid_files_are_refused_and_invalid_values_skipped) {
     assert_true(static_cast<bool>(odd));
     assert_true(odd->nodes.epoch == 0 && odd->nodes.history.timeline == 0);
     assert_int_equal(odd->nodes.nodes.size(), 2);
-    assert_true(odd->nodes.nodes[1].id == -1 && !odd->nodes.nodes[1].synchronous && odd->nodes.num_sync == 0);
+    assert_true(odd->nodes.nodes[1].id == kNoNodeNumber && !odd->nodes.nodes[1].synchronous &&
+                odd->nodes.num_sync == 0);
     assert_true(odd->events[0].type == kLastEventType && odd->maintenance_since_us == 0);
     assert_true(odd->operations.empty() && odd->schedules.empty());
 }
@@ -259,9 +264,9 @@ TEST(node_numbers_are_restored_as_indexes) {
     fclose(file);
     Config config;
     config.backends.resize(3);
-    config.backends[0].id = 1;
-    config.backends[1].id = 3;
-    config.backends[2].id = 7;
+    config.backends[0].id = NodeNumber{1};
+    config.backends[1].id = NodeNumber{3};
+    config.backends[2].id = NodeNumber{7};
     auto shared = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
     StateFile state(place.path);
     const SavedNodes nodes = state.restore(*shared, config);

@@ -155,7 +155,7 @@ TEST(member_names_are_unique) {
     Config config;
     const auto add = [&config](const char *name, const char *host, uint16_t port, bool removed = false) {
         BackendConfig backend;
-        backend.id = static_cast<int>(config.backends.size());
+        backend.id = NodeNumber{static_cast<int>(config.backends.size())};
         backend.application_name = name;
         backend.hostname = host;
         backend.port = port;

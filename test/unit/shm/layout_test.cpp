@@ -138,7 +138,7 @@ TEST(votes_name_the_servers) {
     votes.lost[1] = 1;
     const size_t without_a_say = scene.report().peers[1].lost_nodes.size();
     votes.heard_us = scene.now;
-    const bool named = scene.report().peers[1].lost_nodes == std::vector<int>{0, 2, 64};
+    const bool named = scene.report().peers[1].lost_nodes == std::vector{NodeNumber{0}, NodeNumber{2}, NodeNumber{64}};
     assert_int_equal(without_a_say, 0);
     assert_true(named);
 }

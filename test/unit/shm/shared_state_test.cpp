@@ -45,7 +45,7 @@ template <class Body> int in_child(Body body) { return wait_for({start(body)}); 
 
 NodeSnapshot node(int id, NodeStatus status, const char *host) {
     NodeSnapshot snapshot;
-    snapshot.id = id;
+    snapshot.id = NodeNumber{id};
     snapshot.status = status;
     snapshot.hostname.set(host);
     return snapshot;

@@ -130,10 +130,13 @@ TEST(the_latest_events_are_kept) {
 
 ClusterState example() {
     ClusterState state;
-    state.nodes = {
-        .epoch = 7, .history = {.system_identifier = ~0ULL, .timeline = 2}, .primary = 1, .num_sync = 1, .nodes = {}};
-    state.nodes.nodes.push_back({.id = 1, .hostname = "db1", .port = 5432, .configured_weight = 1});
-    state.nodes.nodes.push_back({.id = 2,
+    state.nodes = {.epoch = 7,
+                   .history = {.system_identifier = ~0ULL, .timeline = 2},
+                   .primary = NodeNumber{1},
+                   .num_sync = 1,
+                   .nodes = {}};
+    state.nodes.nodes.push_back({.id = NodeNumber{1}, .hostname = "db1", .port = 5432, .configured_weight = 1});
+    state.nodes.nodes.push_back({.id = NodeNumber{2},
                                  .hostname = "db2",
                                  .port = 5433,
                                  .detached = true,
@@ -144,13 +147,13 @@ ClusterState example() {
                                  .configured_weight = 1});
     state.operation.published.id = 4;
     state.operation.published.kind = OperationKind::switchover;
-    state.operation.published.node = 2;
-    state.operation.promised = 2;
+    state.operation.published.node = NodeNumber{2};
+    state.operation.promised = NodeNumber{2};
     state.operation.peer = 3;
     state.operation.hold = kHoldSwitchover;
-    Schedule schedule;
+    SavedSchedule schedule;
     schedule.id = 12;
-    schedule.node = 1;
+    schedule.node = NodeNumber{1};
     schedule.at_us = 1798077600000000;
     state.schedules.push_back(schedule);
     state.last_schedule = 15;
@@ -167,7 +170,7 @@ AgreedSnapshot read(const AgreedState &state) {
 
 TEST(the_agreed_state_is_read_back) {
     AgreedState state;
-    Event event;
+    SavedEvent event;
     event.number = 9;
     event.type = EventType::failover;
     event.text.set("succeeded");
@@ -177,10 +180,11 @@ TEST(the_agreed_state_is_read_back) {
     const SavedNode &node = agreed.state.nodes.nodes.at(1);
     assert_true(taken);
     assert_true(agreed.revision == 5 && agreed.revisions.at("paused") == 5);
-    assert_true(agreed.state.nodes.history.system_identifier == ~0ULL && agreed.state.nodes.primary == 1);
+    assert_true(agreed.state.nodes.history.system_identifier == ~0ULL && agreed.state.nodes.primary == NodeNumber{1});
     assert_true(node.detached && node.at_once && node.drain_timeout.count() == 30 && node.weight == 0.5);
-    assert_true(agreed.state.operation.promised == 2 && agreed.state.operation.peer == 3);
-    assert_true(agreed.state.operation.hold == kHoldSwitchover && agreed.state.operation.published.node == 2);
+    assert_true(agreed.state.operation.promised == NodeNumber{2} && agreed.state.operation.peer == 3);
+    assert_true(agreed.state.operation.hold == kHoldSwitchover &&
+                agreed.state.operation.published.node == NodeNumber{2});
     assert_true(agreed.state.schedules.size() == 1 && agreed.state.last_schedule == 15);
     assert_true(agreed.state.maintenance_since_us == 5 && agreed.state.paused_since_us == 6);
     assert_string_equal(agreed.state.parameters.c_str(), "log_min_messages = 'debug'\n");
@@ -221,9 +225,9 @@ TEST(unknown_parts_and_invalid_values_are_ignored) {
             "weather": {"revision": 1, "value": {"rain": true}}, "paused": 7}, "events": [5, {"value": {"type": 200}}]})");
     const bool nonsense = static_cast<bool>(read_agreed("{\"revision\": 3"));
     assert_true(static_cast<bool>(agreed));
-    assert_true(agreed->state.nodes.epoch == 0 && agreed->state.nodes.primary == -1);
+    assert_true(agreed->state.nodes.epoch == 0 && agreed->state.nodes.primary == kNoNodeNumber);
     assert_true(agreed->state.nodes.nodes.empty());
-    assert_true(agreed->state.operation.promised == -1);
+    assert_true(agreed->state.operation.promised == kNoNodeNumber);
     assert_true(agreed->state.operation.published.kind == OperationKind::restart);
     assert_int_equal(agreed->events.size(), 2);
     assert_false(nonsense);

@@ -206,7 +206,7 @@ PeerHeartbeat full_heartbeat() {
                         .lsn = 30,
                         .record_lsn = 20,
                         .next_xid = 700,
-                        .writer = 1,
+                        .writer = NodeNumber{1},
                         .generation = 5},
             .former_lsns = "20 db1:5432\n30 /run/my sockets:5433\n"};
 }

@@ -29,7 +29,7 @@ Config config_of_peer(int number) {
     config.work_dir = "/nowhere";
     config.backends.resize(2);
     for (size_t i = 0; i < config.backends.size(); i++) {
-        config.backends[i].id = static_cast<int>(2 * i); // numbers are no places
+        config.backends[i].id = NodeNumber{static_cast<int>(2 * i)}; // numbers are no places
         config.backends[i].hostname = "db" + std::to_string(i);
         config.backends[i].weight = 1;
     }
@@ -161,15 +161,17 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
 
 ClusterState state_of_the_peers() {
     ClusterState state;
-    state.nodes = {.epoch = 9, .history = {.system_identifier = 5, .timeline = 1}, .primary = 0, .nodes = {}};
-    state.nodes.nodes = {{.id = 0, .hostname = "db0", .port = 5432},
-                         {.id = 2, .hostname = "db1", .port = 5432, .detached = true, .at_once = true, .weight = 0.25}};
+    state.nodes = {
+        .epoch = 9, .history = {.system_identifier = 5, .timeline = 1}, .primary = NodeNumber{0}, .nodes = {}};
+    state.nodes.nodes = {
+        {.id = NodeNumber{0}, .hostname = "db0", .port = 5432},
+        {.id = NodeNumber{2}, .hostname = "db1", .port = 5432, .detached = true, .at_once = true, .weight = 0.25}};
     state.maintenance_since_us = 77;
-    Schedule schedule;
+    SavedSchedule schedule;
     schedule.id = 4;
     schedule.kind = OperationKind::restart;
-    schedule.node = 2;
-    schedule.candidate = -1;
+    schedule.node = NodeNumber{2};
+    schedule.candidate = kNoNodeNumber;
     schedule.at_us = std::numeric_limits<int64_t>::max() / 2;
     state.schedules = {schedule};
     state.parameters = merge_overrides({}, "client_idle_limit = 60\n"); // as it is written
@@ -297,8 +299,8 @@ ClusterState state_with_operation(OperationKind kind, int node) {
     state.operation.peer = 0;
     state.operation.published.id = 1;
     state.operation.published.kind = kind;
-    state.operation.published.node = node;
-    state.operation.published.old_primary = 0;
+    state.operation.published.node = NodeNumber{node};
+    state.operation.published.old_primary = NodeNumber{0};
     state.operation.hold = kind == OperationKind::restart ? uint64_t{kHoldRestart} : 0;
     return state;
 }
@@ -310,7 +312,7 @@ TEST(an_operation_on_a_node_that_is_missing_here_changes_no_node) {
             for (const bool takes_over : {false, true}) {
                 Instance here;
                 ClusterState state = state_with_operation(kind, missing);
-                state.operation.published.old_primary = primary;
+                state.operation.published.old_primary = NodeNumber{primary};
                 here.agree(state, false);
                 const std::string before = here.nodes.description();
                 if (!takes_over) {
@@ -401,7 +403,7 @@ TEST(a_server_that_keeps_crashing_during_its_start_is_voted_lost_after_startup_g
         NodeObservation seen;
         seen.outcome = outcome;
         here.shared.publish_observation(0, seen);
-        return contains(votes.update(now.count()).lost, 0);
+        return contains(votes.update(now.count()).lost, NodeNumber{0});
     };
     assert_false(is_lost(1s, CheckOutcome::starting));
     assert_true(is_lost(5s, CheckOutcome::failed));
