@@ -84,7 +84,7 @@ def test_the_manuals_example_makes_the_standby_synchronous(moving, guard):
     balancer.reload()
     await_holders(balancer, 1)
     shown = subprocess.run([pgbalancer_binary().with_name("bctl"), "-f", conf, "nodes"], capture_output=True, text=True, check=True)
-    assert [line.split("\t")[-1] for line in shown.stdout.splitlines()] == ["no", "yes"]
+    assert [line.split("\t")[-1] for line in shown.stdout.splitlines()] == ["false", "true"]
 
 
 @both_sizes
