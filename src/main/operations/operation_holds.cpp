@@ -125,7 +125,9 @@ std::string ClusterOperations::why_needed(int node) const {
         (is_promotion(last.kind) || node == last.node || node == last.old_primary)) {
         return fmt::format("a {} is running (operation {})", name_of(last.kind), last.id);
     }
-    return node == record_.promised ? "its agreed promotion is unfinished" : "";
+    const bool awaits_agreement =
+        record_.promoted && node == parts_.nodes.nominee() && node != parts_.nodes.agreed_primary();
+    return node == record_.promised || awaits_agreement ? "its agreed promotion is unfinished" : "";
 }
 
 // ---- The agreed promotion ----
