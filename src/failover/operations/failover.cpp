@@ -4,6 +4,7 @@
 #include "common/text.h"
 #include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
+#include "pgclient/server_queries.h"
 
 #include <algorithm>
 #include <atomic>
@@ -484,11 +485,24 @@ int complete(RunningOperation &op, const Succession &succession) {
                                            problems.empty() ? "" : "; " + problems, succession.warnings));
 }
 
+// Returns true if the agreed successor has left recovery, but counts as a second primary because the old one is back.
+// Writes have been held since the agreement, so the old primary has no later commit.
+bool is_promoted_beside_primary(RunningOperation &op, int node) {
+    const int primary = op.shared.primary_node();
+    if (primary < 0 || primary == node || op.snapshot(node).role != NodeRole::primary) {
+        return false;
+    }
+    const auto rows = op.query(node, kServerStatusQuery);
+    const auto status = rows && rows->size() == 1 ? parse_server_status(rows->front()) : std::nullopt;
+    return status && !status->in_recovery && status->system_identifier == op.system_identifier &&
+           status->timeline > op.shared.accepted_history().timeline;
+}
+
 } // namespace
 
 int run_failover(RunningOperation &op) {
-    if (op.resumes && !op.needs_permission) {
-        const Status promoted = settle_promotion(op, op.operation.node);
+    if (op.resumes && (!op.needs_permission || is_promoted_beside_primary(op, op.operation.node))) {
+        const Status promoted = op.needs_permission ? Ok{} : settle_promotion(op, op.operation.node);
         return promoted ? complete(op, {.successor = op.operation.node,
                                         .loss = "the promotion had begun before the old primary returned"})
                         : op.reporter.fail(promoted.error().message);

@@ -153,6 +153,18 @@ def test_health_names_a_promotion_that_keeps_failing_and_a_request_ends_it(movin
 
 
 @pytest.mark.long
+def test_an_agreed_promotion_that_ends_late_is_completed_although_the_old_primary_is_back(moving, guards, gate):
+    peers = fail_to_promote_node_1(moving, guards, restart_command=gate.command + "; false")
+    leader = peers.balancers[0]
+    await_condition(lambda: leader.command("ctl", "restart", "2").returncode == 0, 20, "a restart keeps failovers away")
+    gate.await_arrival()
+    moving.nodes[1].query("SELECT pg_promote()")
+    await_condition(lambda: status_of(leader, 1) == "quarantined", 20, "the successor counts as a second primary")
+    gate.open()
+    peers.wait_for(lambda: all(primary_of(one) == 1 and writes(one) for one in peers.balancers), 20, "the successor takes writes")
+
+
+@pytest.mark.long
 def test_a_new_leader_that_lacks_the_promised_node_promotes_no_other(moving, guards, gate):
     command = f"[ %m = 2 ] && {{ {gate.command}; }}"
     first = {"backend_weight2": 5, "backend_tags1": "nofailover", "failover_command": command}
