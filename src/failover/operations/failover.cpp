@@ -63,13 +63,21 @@ bool leads_elsewhere(const RunningOperation &op, int primary) {
     return lost.fault == NodeFault::other_cluster;
 }
 
+// Returns true if the server neither answers nor refuses the connection.
+bool is_silent(RunningOperation &op, int node) {
+    const auto asked_at = monotonic_now();
+    return !op.query(node, "SELECT 1", kKeepaliveTime) && monotonic_now() - asked_at >= kKeepaliveTime;
+}
+
 // Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
     const int primary = op.lost_primary;
     NodeObservation seen;
     const bool is_node = primary >= 0 && op.snapshot(primary).status != NodeStatus::removed;
     const bool is_checked = is_node && op.shared.read_observation(primary, seen) && seen.outcome != CheckOutcome::none;
-    if (is_checked && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary)) {
+    // startup_grace may end during the first check that the primary does not answer.
+    if (is_checked && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary) &&
+        !(seen.outcome == CheckOutcome::starting && is_silent(op, primary))) {
         return {};
     }
     std::vector<int> standbys;
