@@ -7,7 +7,8 @@
 // 3. Two servers never take pgbalancer's writes at the same time, and none does while an agreed promotion is open.
 // 4. Health is not `ok` while writes wait for a primary or a mandate, or for a hold that has lasted 2 s.
 // 5. When all is repaired, the cluster takes writes again, if necessary after the requests that the manual names.
-//    With synchronous_mode it needs no request, unless an operator has overruled pgbalancer.
+//    With synchronous_mode it needs no request, unless an operator has overruled pgbalancer, or strict mode has
+//    lost all standbys to a promotion that was given up.
 // 6. Each pgbalancer learns the primary's WAL position from its peers, whatever their node numbers are.
 // 7. A restart with other node numbers does not change which server counts as the last primary.
 // 8. No failover begins by itself while the other two pgbalancers use the primary.

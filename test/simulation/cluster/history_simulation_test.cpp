@@ -131,21 +131,23 @@ TEST(no_commit_is_lost_in_rare_failures) {
     if (!is_wanted("rare")) {
         return;
     }
-    for (const unsigned seed : {
-             670,   // the leader is restored from a backup together with a standby
-             2684,  // a lost primary starts by itself just before a restart, during which the leader is lost
-             2704,  // for the leader alone, the primary's address leads to a standby
-             4899,  // a standby is promoted by hand while a switchover promotes another
-             7047,  // a recovered standby confirms a commit while it still counts as diverged
-             7157,  // a standby reconnects and confirms a commit after the primary's last sample
-             8454,  // a standby is restored from a backup between two samples of its position
-             10137, // the same, with a standby that was down at that sample
-             10815, // a standby streams from a primary that was set back, and overtakes the one with the commits
-             14639, // only the leader still sees the primary starting when startup_grace ends
-         }) {
-        Totals totals;
-        if (const std::string violation = run_plan({.seed = seed}, totals); !violation.empty()) {
-            fail_msg("SIMULATION_MODE=off SIMULATION_SEED=%u: %s", seed, violation.c_str());
+    using enum Trouble;
+    const Plan plans[] = {
+        {13},                          // a standby keeps streaming from a primary that was not stopped
+        {57},                          // the primary is unreachable from pgbalancer's start
+        {196},                         // the same, while its first check still runs
+        {88, false, {cut_off_server}}, // for the leader alone, the primary's address leads to a standby
+        // A standby reconnects and confirms a commit after the primary's last sample.
+        {632, false, {crash_server, restart_server, cut_replication}},
+        {694, false, {request_promotion}}, // the leader is restored from a backup together with a standby
+        {2166, false, {request_cancel}},   // a standby is restored from a backup between two samples of its position
+        {2765, true},                      // a starting primary is cut off just before startup_grace ends
+        {10918, true},                     // a reload changes the node numbers before the new primary is agreed
+        {11305, true},                     // the old primary returns during a promotion, and then the leader is lost
+    };
+    for (const Plan &plan : plans) {
+        if (Totals totals; !run_plan(plan, totals).empty()) {
+            fail_msg("seed %u: %s", plan.seed, run_plan(plan, totals, true).c_str());
         }
     }
 }

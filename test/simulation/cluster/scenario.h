@@ -480,7 +480,7 @@ class Scenario final : private Cluster {
             totals_.healed_alone++;
             return;
         }
-        if (is_managed_ && !is_overruled_) {
+        if (is_managed_ && !is_overruled_ && !lacks_standby_after_lost_promotion()) {
             for (int server = 0; server < servers_.count(); server++) {
                 servers_.start(server); // an operation that was under way may have stopped it
             }
@@ -501,6 +501,24 @@ class Scenario final : private Cluster {
             }
         }
         servers_.violate("the repaired cluster takes no writes: not even after requests");
+    }
+
+    // A standby that was lost during its promotion may have begun a timeline, and other standbys may have followed it.
+    // Only a request overwrites those servers, and in strict mode commits wait until then.
+    bool lacks_standby_after_lost_promotion() {
+        const int primary = writes_to(leader());
+        if (primary < 0 || usual_mode() != SynchronousMode::strict) {
+            return false;
+        }
+        bool has_other_timeline = false;
+        for (int server = 0; server < servers_.count(); server++) {
+            if (server != primary && servers_[server].is_standby() && servers_[primary].has_all_of(servers_[server])) {
+                return false;
+            }
+            has_other_timeline = has_other_timeline || (server != primary && servers_[server].last().timeline >=
+                                                                                 servers_[primary].last().timeline);
+        }
+        return has_other_timeline;
     }
 
     // Takes back the operators' drains, tags and changes of the mode, any of which can be meant to stop commits.
