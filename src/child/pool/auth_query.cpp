@@ -348,7 +348,7 @@ void AuthConnection::send() {
 void AuthConnection::on_failed(std::string_view why, std::string_view sqlstate) {
     const NodeSnapshot node = where_is(node_);
     why_ = is_plain() ? fmt::format("{}:{}: {}", node.hostname.view(), node.port, visible(why))
-                      : fmt::format("node {} ({}:{}): {}", node_, node.hostname.view(), node.port, visible(why));
+                      : fmt::format("node {} ({}:{}): {}", node.id, node.hostname.view(), node.port, visible(why));
     why_ += sqlstate.empty() ? "" : fmt::format(" ({})", sqlstate);
     round_.may_be_transient = round_.may_be_transient || is_transient_error(sqlstate);
     round_.server_failed = round_.server_failed || is_server_failure(sqlstate);
