@@ -261,7 +261,7 @@ std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, st
     for (const DiscoveredNode &member : listed) {
         if (!member.host.empty() && std::ranges::find(known, member.name, &DiscoveredNode::name) == known.end()) {
             known.push_back(member);
-            known.back().number = -1;
+            known.back().number = kNoNodeNumber;
         }
     }
     return known;

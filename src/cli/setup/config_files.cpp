@@ -179,7 +179,7 @@ std::string without_plain_server(const ExistingConfig &existing, const ServerAdd
         const auto [server, is_new] = is_primary.try_emplace({entry.hostnames.front(), entry.port});
         server->second = is_new ? is_same_server({entry.hostnames.front(), entry.port}, primary) : server->second;
         for (const char *stem : {"database_hostname", "database_port"}) {
-            const std::string place = existing.sources.of(fmt::format("{}{}", stem, entry.id)).place;
+            const std::string place = existing.sources.of(stem + std::to_string(entry.id)).place;
             if (server->second && !place.empty()) {
                 places.insert(place);
             }
