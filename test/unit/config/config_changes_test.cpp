@@ -113,7 +113,7 @@ TEST(a_child_uses_the_supervisors_slots) {
                              {Layer::override, "backend_weight5 = 7\n"}}},
                            path);
     assert_true(load.config.has_value());
-    load.config->slots = {0, 5, 2, -1, 9};
+    load.config->slots = {NodeNumber{0}, NodeNumber{5}, NodeNumber{2}, kNoNodeNumber, NodeNumber{9}};
     Config running = first;
     running.backends[1].removed = true;
     const Config found = config_after_reload(running, *load.config);

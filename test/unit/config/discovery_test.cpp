@@ -31,7 +31,7 @@ std::string nodes_of(const ConfigLoad &load) {
 }
 
 DiscoveredNode member(const char *name, const char *host, int number = -1) {
-    return {.number = number, .name = name, .host = host, .port = 5432, .tags = {}};
+    return {.number = NodeNumber{number}, .name = name, .host = host, .port = 5432, .tags = {}};
 }
 
 TEST(members_are_matched_with_configured_nodes) {
@@ -90,7 +90,7 @@ TEST(numbers_of_departed_members_are_reused_last) {
     number_members(members, {});
     const auto taken = std::ranges::find(members, "new", &DiscoveredNode::name);
     assert_int_equal(members.size(), kMaxNodes);
-    assert_true(taken != members.end() && taken->number == 5);
+    assert_true(taken != members.end() && taken->number == NodeNumber{5});
 }
 
 TEST(configured_tags_override_discovered_ones) {
@@ -156,7 +156,7 @@ TEST(the_number_of_an_address_is_reused_but_not_at_once) {
     for (const char *text : {"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"}) {
         members = update_dns_members(members, std::vector{address(text)}, 1);
         number_members(members, {});
-        numbers += std::to_string(members.back().number);
+        numbers += to_text(members.back().number);
     }
     assert_string_equal(numbers.c_str(), "0101");
     assert_int_equal(members.size(), 2);
@@ -215,8 +215,9 @@ TEST(discovery_urls_are_parsed) {
 }
 
 TEST(the_address_of_a_member_comes_from_the_layer_discovery) {
-    const ConfigLoad loaded = load("backend_hostname0 = old\nbackend_application_name0 = db1\n",
-                                   {{.number = 0, .name = "db1", .host = "10.0.0.1", .port = 5432, .tags = ""}});
+    const ConfigLoad loaded =
+        load("backend_hostname0 = old\nbackend_application_name0 = db1\n",
+             {{.number = NodeNumber{0}, .name = "db1", .host = "10.0.0.1", .port = 5432, .tags = ""}});
     assert_true(loaded.sources.of("backend_hostname0").layer == Layer::discovery);
     assert_true(loaded.sources.of("backend_application_name0").layer == Layer::file);
 }

@@ -188,7 +188,7 @@ std::string agreed_text(const StateParts &parts) {
 
 TEST(the_accepted_history_is_saved_and_agreed) {
     const SavedNodes nodes{.history = kHistory,
-                           .nodes = {{.id = 1, .hostname = "a", .own_wal = true, .missed_wal = true}}};
+                           .nodes = {{.id = NodeNumber{1}, .hostname = "a", .own_wal = true, .missed_wal = true}}};
     SavedState state;
     state.nodes = nodes;
     ClusterState cluster;
