@@ -344,6 +344,20 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersConfirming,
      .problem = shares_streaming_name,
      .hint = "give each standby an application_name of its own, in primary_conninfo and in backend_application_nameN"},
+    // One place where synchronous_commit is off or local. The session's own value hides the server's in pg_settings.
+    {.name = "asynchronous_default",
+     .query = "SELECT place FROM (SELECT 'the server', coalesce("
+              "substring(pg_read_file('postmaster.opts', 0, 65536, true), 'synchronous[_-]commit=([[:alnum:]]+)'), "
+              "(SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_commit' "
+              "ORDER BY seqno DESC LIMIT 1)) "
+              "UNION ALL SELECT CASE setrole WHEN 0 THEN 'a database' ELSE 'a role' END, "
+              "substring(entry, '^synchronous_commit=(.*)') FROM pg_db_role_setting, unnest(setconfig) entry"
+              ") defaults (place, setting) WHERE lower(setting) IN ('local', 'off', 'false', 'no', '0') LIMIT 1",
+     .needs_superuser = true,
+     .hinders = kHindersConfirming,
+     .warning = true,
+     .problem = commits_bypass_standbys,
+     .hint = "set synchronous_commit = on there"},
     {.name = "foreign_list",
      .hinders = kHindersConfirming,
      .warning = true,

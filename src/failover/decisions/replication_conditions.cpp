@@ -328,6 +328,15 @@ std::string shares_streaming_name(const CheckedNode &subject) {
     return {};
 }
 
+std::string commits_bypass_standbys(const CheckedNode &subject) {
+    const std::string_view place = subject.answer("asynchronous_default");
+    return !place.empty() && subject.is_primary() && is_managed(subject)
+               ? fmt::format("synchronous_commit is off or local for {}, so a failover can lose commits despite "
+                             "synchronous_mode",
+                             place)
+               : "";
+}
+
 std::string list_was_changed(const CheckedNode &subject) {
     constexpr int64_t kShownForUs = 600'000'000;
     if (subject.cluster.shared == nullptr || !subject.is_primary() || !is_managed(subject)) {
@@ -453,6 +462,19 @@ bool commits_depend_on(const CheckedNode &standby, const SharedState &shared) {
     return listed.lists(present_name(standby)) && !listed.is_met_by(remaining);
 }
 
+// Returns true if synchronous_mode has listed the standby, and cannot change the list now.
+bool stays_listed(const CheckedNode &standby, const SharedState &shared) {
+    const auto is_in = [&](std::string_view list) {
+        return parse_synchronous_names(list).lists(present_name(standby));
+    };
+    const SynchronousPromise promise = shared.synchronous().record.read().promise;
+    const SynchronousStatus status = shared.synchronous().status.read();
+    const bool is_stuck =
+        (!status.problem.view().empty() && status.releasable.none()) || !shared.storage_error().empty();
+    return promise.is_managed && is_stuck &&
+           (is_in(promise.list.view()) || is_in(standby.primary().answer("synchronous_standby_names")));
+}
+
 } // namespace
 
 std::string absence_warnings(const SharedState &shared, const Config &config, int node) {
@@ -465,6 +487,11 @@ std::string absence_warnings(const SharedState &shared, const Config &config, in
     if (is_strict(standby) && !has_other_standby(standby)) {
         warnings.emplace_back("commits will hang while this standby is stopped, because synchronous_mode is strict "
                               "(first bring another one into service, or set synchronous_mode = on)");
+    } else if (stays_listed(standby, shared)) {
+        warnings.emplace_back("commits will hang while this standby is stopped, because synchronous_mode cannot "
+                              "release it (first solve the problem that bctl health shows)");
+    } else if (is_managed(standby) && !has_other_standby(standby)) {
+        warnings.emplace_back("no failover is possible until a standby is in service and synchronous again");
     } else if (commits_depend_on(standby, shared)) {
         warnings.emplace_back("commits will hang while this synchronous standby is stopped (first bring another one "
                               "into service, or clear synchronous_standby_names on the primary and reload it)");

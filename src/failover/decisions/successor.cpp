@@ -263,9 +263,8 @@ class SuccessorChoice {
             assessment.ahead[holder.facts->node] = is_ahead(holder, candidate);
         }
     }
-    // With synchronous_mode the proof decides, because no client was told of a commit in the WAL that is missing.
     bool is_close_enough(const Candidate &candidate) const {
-        return rules_.require_lag_below == 0 || rules_.needs_proof ||
+        return rules_.require_lag_below == 0 ||
                missing_bytes(candidate.received_lsn, rules_.accepted.lsn) <= rules_.require_lag_below;
     }
 
@@ -452,12 +451,13 @@ class SuccessorChoice {
                                            name, missing, chosen.facts->id);
         } else {
             result_.successor = chosen.facts->node;
-            result_.loss = rules_.needs_proof && has_every_commit(chosen) ? "the node has every synchronous commit"
-                           : rules_.accepted.lsn == 0
-                               ? "how much WAL is lost is not known"
-                               : fmt::format("{} bytes of WAL are lost, and any that the old primary wrote after its "
-                                             "last check",
-                                             missing);
+            result_.loss =
+                rules_.needs_proof && has_every_commit(chosen) ? "the node has every synchronous commit; " : "";
+            result_.loss += rules_.accepted.lsn == 0
+                                ? "how much WAL is lost is not known"
+                                : fmt::format("{} bytes of WAL are lost, and any that the old primary wrote after its "
+                                              "last check",
+                                              missing);
         }
     }
 
@@ -469,6 +469,14 @@ class SuccessorChoice {
     std::string rejections_; // the rejected or uncertain nodes with their reasons, for the obstacle message
     Succession result_;
 };
+
+// Returns true if the last primary has answered that no default of synchronous_commit bypasses the standbys.
+bool commits_wait_by_default(const SharedState &shared) {
+    const int primary = shared.primary_node() >= 0 ? shared.primary_node() : shared.former_primary();
+    const Answers answers = primary >= 0 ? last_answers(shared, primary) : Answers();
+    const auto found = answers.find("asynchronous_default");
+    return found != answers.end() && found->second.empty();
+}
 
 } // namespace
 
@@ -580,12 +588,14 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
         add_position(accepted, last.lsn);
     }
     const CommitHolders holders = commit_holders(shared);
+    // The proof replaces the limit if no client was told of a commit in the WAL that is missing.
+    const bool is_proof_enough = holders.needs_proof && commits_wait_by_default(shared);
     return {.old_primary = old_primary,
             .accepted = accepted,
             .num_sync = holders.num_sync,
             .doubt = holders.doubt,
             .needs_proof = holders.needs_proof,
-            .require_lag_below = config.failover_require_lag_below,
+            .require_lag_below = is_proof_enough ? 0 : config.failover_require_lag_below,
             .require_writable = config.failover_require_writable,
             .by_command = !config.failover_command.empty()};
 }

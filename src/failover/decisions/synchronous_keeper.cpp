@@ -107,7 +107,9 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
                        .is_lost = seen.outcome == CheckOutcome::failed || seen.outcome == CheckOutcome::starting,
                        .is_leaving = is_taken_out(known.status) || seen.outcome == CheckOutcome::starting,
                        .nosync = backend.tags.nosync(),
-                       .nofailover = backend.tags.nofailover() || !backend.allow_to_failover});
+                       .nofailover = backend.tags.nofailover() || !backend.allow_to_failover,
+                       .is_delayed = answers.contains("delayed") && answers.at("delayed") == "true",
+                       .priority = backend.tags.failover_priority()});
     }
     return all;
 }

@@ -71,7 +71,24 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     if (promise != input.stored) {
         return {.kind = SynchronousStep::record, .promise = promise};
     }
+    if (const int sleeper = take_sleeper(input); sleeper >= 0) {
+        return {.kind = SynchronousStep::wake, .node = sleeper};
+    }
     return {.kind = awaits_reply(sample) ? SynchronousStep::write : SynchronousStep::wait};
+}
+
+// A standby that has failed to connect, as during a restart of the primary, sleeps for wal_retrieve_retry_interval.
+// Returns the index of a listed standby that may be asleep, once for each absence, or -1.
+int SynchronousPolicy::take_sleeper(const Input &input) {
+    const SynchronousNames listed = parse_synchronous_names(input.sample.list);
+    for (const StandbyFacts &standby : input.standbys) {
+        Progress &progress = progress_.at(standby.node);
+        if (listed.lists(standby.name) && !standby.is_lost && !progress.is_connected &&
+            !std::exchange(progress.was_woken, true)) {
+            return standby.node;
+        }
+    }
+    return -1;
 }
 
 // PostgreSQL releases waiting commits only when a standby replies. A newly listed standby that already has their WAL
@@ -107,6 +124,8 @@ void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby)
     // A diverged standby streams for a moment at each attempt, and may report more WAL than the primary has.
     progress.streams =
         is_connected && sender->streams && sender->flushed_lsn != 0 && sender->flushed_lsn <= sample.flushed_lsn;
+    progress.is_connected = is_connected;
+    progress.was_woken = progress.was_woken && !progress.streams;
     const uint64_t before = std::exchange(progress.flushed_lsn, progress.streams ? sender->flushed_lsn : 0);
     const bool has_reached_goal = progress.streams && progress.flushed_lsn >= progress.goal_lsn;
     if (has_reached_goal || progress.flushed_lsn > before) {
@@ -120,7 +139,7 @@ void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby)
     }
 }
 
-// Returns the names of the best standbys. A listed standby keeps its place while it works, because each change leaves
+// Returns the names of the best standbys. A listed standby keeps its place among equals, because each change leaves
 // a moment without a failover.
 std::vector<std::string> SynchronousPolicy::choose(const Input &input) const {
     const SynchronousNames listed = parse_synchronous_names(input.stored.list.view());
@@ -146,8 +165,9 @@ std::vector<std::string> SynchronousPolicy::choose(const Input &input) const {
     std::vector<const StandbyFacts *> &best = is_last_resort ? streaming : fit;
     std::ranges::sort(best, {}, [&](const StandbyFacts *standby) {
         const Progress &progress = progress_.at(standby->node);
-        return std::tuple(!progress.streams, standby->is_leaving, standby->nofailover, !standby->is_up,
-                          !listed.lists(standby->name), UINT64_MAX - progress.flushed_lsn, standby->id);
+        return std::tuple(!progress.streams, standby->is_leaving, standby->nofailover, standby->is_delayed,
+                          -int64_t{standby->priority}, !standby->is_up, !listed.lists(standby->name),
+                          UINT64_MAX - progress.flushed_lsn, standby->id);
     });
     best.resize(std::min<size_t>(best.size(), is_last_resort ? 1 : input.count));
     std::vector<std::string> names;

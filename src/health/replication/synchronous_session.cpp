@@ -114,7 +114,9 @@ void SynchronousSession::poll() {
     const int node = keeper_.server();
     const bool is_off = node < 0 && config_.synchronous_mode == SynchronousMode::off;
     timer_.arm<&SynchronousSession::poll>(loop_, is_off ? kKeeperPollWhileOff : kKeeperPoll, this);
-    standbys_.remove_if([](const NodeConnection &standby) { return !standby.is_busy(); });
+    const auto is_done = [](const NodeConnection &standby) { return !standby.is_busy(); };
+    standbys_.remove_if(is_done);
+    sleepers_.remove_if(is_done);
     if (const uint32_t moves = node < 0 ? 0 : current_snapshot(shared_, node).moves; node != node_ || moves != moves_) {
         primary_.close();
         keeper_.end_session();
@@ -152,6 +154,7 @@ void SynchronousSession::take(const PrimarySample &sample) {
         alter("ALTER SYSTEM SET synchronous_standby_names = " + sql_literal(step.promise.list.view()));
         break;
     case SynchronousStep::write: execute("SELECT pg_catalog.txid_current()"); break;
+    case SynchronousStep::wake: wake(step.node); break;
     case SynchronousStep::reset:
         alter(kResetList);
         for (int node = 0; node < std::ssize(config_.backends); node++) {
@@ -200,6 +203,16 @@ void SynchronousSession::reset_standby(int node) {
             }
         });
     });
+}
+
+// A failure needs no report, because the standby then connects by itself or is released.
+void SynchronousSession::wake(int node) {
+    if (current_snapshot(shared_, node).fault == NodeFault::other_cluster) {
+        return;
+    }
+    NodeConnection &standby = sleepers_.emplace_back(loop_, kKeeperName, [](const NodeConnection::Failure &) {});
+    standby.open(target_of(node), deadline(),
+                 [this, &standby] { standby.query(kReloadList, deadline(), [](const PGresult &) {}); });
 }
 
 // Only the log gets the server's message, because it may name a user.

@@ -30,6 +30,7 @@ class SynchronousSession {
     void execute(const std::string &statement, std::function<void()> then = {});
     void alter(const std::string &statement);
     void reset_standby(int node);
+    void wake(int node);
     void fail(const std::string &error);
 
     EventLoop &loop_;
@@ -40,6 +41,7 @@ class SynchronousSession {
     SynchronousKeeper keeper_;
     NodeConnection primary_;
     std::list<NodeConnection> standbys_; // while the mode is being turned off
+    std::list<NodeConnection> sleepers_; // to standbys that are being woken; samples do not wait for these
     int node_ = -1;                      // the node of `primary_`
     uint32_t moves_ = 0;                 // its NodeSnapshot::moves
     int failures_ = 0;                   // in a row

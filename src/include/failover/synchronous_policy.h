@@ -59,6 +59,8 @@ struct StandbyFacts {
     bool is_leaving = false; // it is drained, detached or about to stop
     bool nosync = false;
     bool nofailover = false; // by its tag or by its flag
+    bool is_delayed = false; // by recovery_min_apply_delay
+    int priority = 1;        // the tag failover_priority
 };
 
 struct SynchronousStep {
@@ -68,9 +70,11 @@ struct SynchronousStep {
         set,    // ALTER SYSTEM SET synchronous_standby_names to `promise.list` at the primary, and reload it
         reset,  // ALTER SYSTEM RESET and reload, at the primary and then at each standby that answers
         write,  // write any WAL, so that the standbys reply
+        wake,   // reload the standby `node`, so that it connects to the primary now
     };
     Kind kind = wait;
     SynchronousPromise promise = {};
+    int node = -1; // index in the node table
 };
 
 // One object serves one session at one primary. The session must end if a step fails.
@@ -101,6 +105,8 @@ class SynchronousPolicy {
         bool streams = false;
         bool is_doubtful = false; // another server may confirm commits under its name
         bool keeps_up = false;
+        bool is_connected = false;
+        bool was_woken = false; // since it last streamed
         uint64_t flushed_lsn = 0;
         int64_t worked_us = 0; // when it last advanced, or had all WAL
         uint64_t goal_lsn = 0; // the primary's position at `goal_us`
@@ -110,6 +116,7 @@ class SynchronousPolicy {
     void observe(const Input &input, const StandbyFacts &standby);
     std::vector<std::string> choose(const Input &input) const;
     std::string wanted_list(const Input &input) const;
+    int take_sleeper(const Input &input);
     bool awaits_reply(const PrimarySample &sample);
     NodeSet prove(const Input &input);
     void find_releasable(const Input &input, const std::string &wanted);

@@ -49,7 +49,7 @@ class ModelKeeper {
             send("");
             reset_standbys();
         }
-        return step.kind != SynchronousStep::wait;
+        return step.kind != SynchronousStep::wait && step.kind != SynchronousStep::wake; // no model standby sleeps
     }
 
   private:

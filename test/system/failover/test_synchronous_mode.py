@@ -2,6 +2,8 @@
 
 import contextlib
 import json
+import os
+import re
 import signal
 import subprocess
 import time
@@ -11,6 +13,7 @@ import psycopg
 import pytest
 
 from support import processes
+from support.bctl import Bctl
 from support.inspection import ctl
 from support.moving_cluster import (
     MovingCluster,
@@ -247,6 +250,63 @@ def test_planned_work_releases_the_standby_first(moving, guard, mode):
     assert not writers.failures and await_holder(balancer) != 1
     assert "outside pgbalancer" not in balancer.log_text()
     writers.check_books(moving.nodes[1])
+
+
+@two_servers
+@pytest.mark.parametrize("place", ["nowhere", "files", "command line", "role"])
+def test_the_loss_limit_applies_if_commits_are_asynchronous_by_default(moving, guard, place):
+    if place == "files":
+        configure(moving.primary, "synchronous_commit", "local")
+    elif place == "role":
+        moving.primary.query("ALTER ROLE app SET synchronous_commit = 'OFF'")
+    elif place == "command line":
+        moving.primary.stop()
+        moving.primary.arguments = ["-c", "synchronous_commit=off"]
+        moving.primary.start()
+    balancer = guard(synchronous_mode="strict", failover_require_lag_below="1MB")
+    await_holders(balancer, 1)
+    await_condition(lambda: ("synchronous_commit is off" in str(forecast(balancer)["remarks"])) == (place != "nowhere"))
+    checked = balancer.command("check", "--online")
+    assert ("synchronous_commit is off" in checked.stdout + checked.stderr) == (place != "nowhere")
+    os.kill(worker_process(moving.primary, "walsender"), signal.SIGSTOP)
+    moving.primary.query("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
+    await_condition(lambda: (forecast(balancer)["lost_bytes"] or 0) > 2000000 or "lag_below" in str(forecast(balancer)))
+    moving.primary.kill()
+    expected = r"succeeded.* \d{7} bytes of WAL are lost" if place == "nowhere" else "failover_require_lag_below"
+    assert re.search(expected, await_outcome(balancer, "failover"))
+
+
+@two_servers
+def test_the_standby_is_woken_after_a_restart_of_the_primary(moving, guard):
+    configure(moving.nodes[1], "wal_retrieve_retry_interval", "1min")
+    balancer = guard(synchronous_mode="on", failover_confirm_time=60)
+    await_holders(balancer, 1)
+    moving.primary.restart()
+    await_writes(balancer)
+    assert listed(moving.primary) == FIRST and f"from '{FIRST}'" not in balancer.log_text()
+
+
+def test_a_standby_with_a_lower_priority_or_a_delay_gives_up_its_place(moving, guard):
+    balancer = guard(synchronous_mode="on")
+    first = await_holder(balancer)
+    balancer.write_conf(**{f"backend_tags{3 - first}": "failover_priority=9"})
+    balancer.reload()
+    await_holders(balancer, 3 - first)
+    configure(moving.nodes[3 - first], "recovery_min_apply_delay", "1h")
+    balancer.reload()
+    await_holders(balancer, first)
+
+
+@two_servers
+@pytest.mark.parametrize("has_typo", [False, True])
+def test_a_drain_of_the_only_standby_warns(moving, guard, tmp_path, has_typo):
+    balancer = guard(synchronous_mode="on")
+    await_holders(balancer, 1)
+    if has_typo:
+        moving.primary.set(work_mme=1)
+        await_health(balancer, "degraded", "files have an error")
+    done = Bctl(tmp_path, "-f", str(balancer.conf_path))("nodes", "drain", "1")
+    assert ("cannot release it" if has_typo else "no failover is possible") in done.out + done.err
 
 
 def test_the_tags_and_the_count_choose_the_standbys(moving, guard):

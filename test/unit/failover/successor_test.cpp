@@ -436,7 +436,6 @@ TEST(a_standby_does_not_win_with_wal_from_a_restored_primary) {
 TEST(with_synchronous_mode_a_successor_needs_the_wal_of_a_holder) {
     SuccessionRules rules = kPlain;
     rules.needs_proof = true;
-    rules.require_lag_below = 1;
     const auto successor = [&](NodeFacts first) {
         return decide_succession(std::vector{std::move(first), standby(2, kEnd - 100)}, rules).successor;
     };
@@ -447,4 +446,6 @@ TEST(with_synchronous_mode_a_successor_needs_the_wal_of_a_holder) {
     assert_int_equal(successor(silent(synchronous(standby(1, kEnd - 200)))), -1);
     assert_int_equal(successor(but(silent(synchronous(standby(1, kEnd))), [](NodeFacts &f) { f.diverged = true; })),
                      -1);
+    rules.require_lag_below = 1;
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 50))), -1);
 }

@@ -30,6 +30,8 @@ struct Scene {
                 stored = step.promise;
                 is_own = true;
                 steps += stored.holders[1] ? "record a; " : stored.holders[2] ? "record b; " : "record none; ";
+            } else if (step.kind == SynchronousStep::wake) {
+                steps += step.node == 1 ? "wake a; " : "wake b; ";
             } else if (step.kind != SynchronousStep::wait) {
                 sample.list = sample.in_files = step.promise.list.view();
                 steps += step.kind == SynchronousStep::set ? "set " + sample.list + "; " : "reset; ";
@@ -84,20 +86,23 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
         {"nothing is written", [](Scene &) {}, "", 100},
         {"a short stall", stall},
         {"a long stall", stall, kToOther, 20},
-        {"one answer without its sender", [](Scene &s) { s.sample.senders.erase(s.sample.senders.begin()); }, "", 1},
+        {"one answer without its sender", [](Scene &s) { s.sample.senders.erase(s.sample.senders.begin()); },
+         "wake a; ", 1},
         {"a drain", [](Scene &s) { s.standbys[0].is_leaving = true; }, kToOther},
         {"nosync", [](Scene &s) { s.standbys[0].nosync = true; }, kToOther},
         {"nofailover", [](Scene &s) { s.standbys[0].nofailover = true; }, kToOther},
+        {"delayed replay", [](Scene &s) { s.standbys[0].is_delayed = true; }, kToOther},
+        {"a lower priority", [](Scene &s) { s.standbys[1].priority = 2; }, kToOther},
         {"a twin", [](Scene &s) { s.sample.senders.push_back({.pid = 3, .name = "A"}); },
          "record none; record none; set FIRST 1 (\"b\"); "},
-        {"the standbys may connect again", disconnect},
-        {"they do not", disconnect, "record none; set ; ", 20},
+        {"the standbys may connect again", disconnect, "wake a; "},
+        {"they do not", disconnect, "wake a; record none; set ; ", 20},
         {"strict",
          [](Scene &s) {
              s.mode = SynchronousMode::strict;
              s.sample.senders.clear();
          },
-         "", 20},
+         "wake a; ", 20},
         {"a change by hand", [](Scene &s) { s.sample.in_files = ""; }, "record none; set FIRST 1 (\"a\"); record a; "},
         {"off", [](Scene &s) { s.mode = SynchronousMode::off; }, "record none; reset; record none; ", 3},
     };
