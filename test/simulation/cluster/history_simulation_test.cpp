@@ -106,11 +106,11 @@ TEST(wrong_orders_of_steps_are_found) {
     }
     using enum WrongOrder;
     using enum Trouble;
-    for (const auto &[order, first] : {std::pair(list_before_record, 1U),
-                                       {list_before_disk, 10},
+    for (const auto &[order, first] : {std::pair(list_before_record, 6U),
+                                       {list_before_disk, 12},
                                        {holders_before_wal, 1},
-                                       {holders_before_checkpointer, 30},
-                                       {holders_before_rivals_end, 223}}) {
+                                       {holders_before_checkpointer, 96},
+                                       {holders_before_rivals_end, 670}}) {
         Totals totals;
         Plan plan{.seed = first,
                   .is_managed = true,
