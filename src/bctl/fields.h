@@ -58,6 +58,7 @@ inline constexpr Field kNodeListFields[] = {
     {"REPLICATION", "replication_state"},
     {"TAKES WRITES", "takes_writes", Kind::yes_no},
     {"REMARK", "remark"},
+    {"SYNC", "synchronous", Kind::yes_no},
 };
 inline constexpr Field kNodeFields[] = {
     {"ID", "node_id", Kind::number},

@@ -10,10 +10,12 @@
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "main/address/virtual_address.h"
+#include "main/event_command.h"
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/scheduler.h"
+#include "main/operations/slot_keeper.h"
 #include "main/process/child_policy.h"
 #include "main/process/child_process.h"
 #include "main/process/daemon.h"
@@ -175,6 +177,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     VirtualAddress address_;
     PasswordService passwords_;
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
+    EventCommand event_command_{parts_.title, config_, shared_};
+    SlotKeeper slots_{parts_.title, config_, shared_, watch_};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
@@ -206,9 +210,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     uint64_t saved_operation_ = 0;
     uint64_t saved_event_ = 0;
     uint64_t saved_epoch_ = 0;
-    bool saved_unknown_ = false; // SharedState::synchronous_unknown() at the last save
-    bool new_standbys_ = false;  // the synchronous standbys have changed, and that is not saved yet
-    uint64_t nodes_seen_ = 0;    // SharedState::nodes_generation() and hold() when the workers were last woken
+    bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
+    uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;
     int64_t woken_us_ = 0;          // when the servers' sleep last ended (monotonic)
     uint64_t checks_at_waking_ = 0; // the primary's NodeObservation::checks at that time

@@ -84,8 +84,15 @@ std::string becomes_asynchronous(const CheckedNode &subject);
 std::string omits_primary(const CheckedNode &subject);
 std::string has_unlisted_name(const CheckedNode &subject);
 std::string shares_listed_name(const CheckedNode &subject);
+std::string cannot_be_managed(const CheckedNode &subject);
+std::string lacks_synchronous_standby(const CheckedNode &subject);
+std::string shares_streaming_name(const CheckedNode &subject);
+std::string commits_bypass_standbys(const CheckedNode &subject);
+std::string list_was_changed(const CheckedNode &subject);
 std::string standby_would_lose_wal(const CheckedNode &subject);
 std::string rewind_would_lack_wal(const CheckedNode &subject);
 std::string has_unused_slots(const CheckedNode &subject);
+std::string cannot_keep_node_slots(const CheckedNode &subject);
+std::string nears_slot_limit(const CheckedNode &subject);
 
 } // namespace pgbalancer

@@ -2,13 +2,14 @@
 // run_failover().
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
+#include "pgclient/server_queries.h"
 
 #include <algorithm>
 #include <atomic>
 #include <list>
 #include <optional>
-#include <thread>
 
 namespace pgbalancer {
 
@@ -62,13 +63,21 @@ bool leads_elsewhere(const RunningOperation &op, int primary) {
     return lost.fault == NodeFault::other_cluster;
 }
 
+// Returns true if the server neither answers nor refuses the connection.
+bool is_silent(RunningOperation &op, int node) {
+    const auto asked_at = monotonic_now();
+    return !op.query(node, "SELECT 1", kKeepaliveTime) && monotonic_now() - asked_at >= kKeepaliveTime;
+}
+
 // Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
     const int primary = op.lost_primary;
     NodeObservation seen;
     const bool is_node = primary >= 0 && op.snapshot(primary).status != NodeStatus::removed;
     const bool is_checked = is_node && op.shared.read_observation(primary, seen) && seen.outcome != CheckOutcome::none;
-    if (is_checked && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary)) {
+    // startup_grace may end during the first check that the primary does not answer.
+    if (is_checked && seen.silent_since_monotonic_us == 0 && !leads_elsewhere(op, primary) &&
+        !(seen.outcome == CheckOutcome::starting && is_silent(op, primary))) {
         return {};
     }
     std::vector<int> standbys;
@@ -172,7 +181,7 @@ std::optional<Receiver> find_receiving_standby(RunningOperation &op, const Succe
         return receiving;
     }
     if (!connected.front().stranger.empty()) { // right after a start, the answer would count as a last message
-        std::this_thread::sleep_for(std::chrono::microseconds(kLastMessageUs));
+        op.pause(std::chrono::microseconds(kLastMessageUs));
     }
     std::list<KeepaliveRequest> requests;
     for (const Receiver &receiver : connected) {
@@ -184,7 +193,7 @@ std::optional<Receiver> find_receiving_standby(RunningOperation &op, const Succe
             return receiver;
         }
     }
-    (void)await([&] { return any_has_heard(find_receivers(op, succession)); }, kKeepaliveTime, kKeepalivePoll);
+    (void)op.await([&] { return any_has_heard(find_receivers(op, succession)); }, kKeepaliveTime, kKeepalivePoll);
     return receiving;
 }
 
@@ -266,14 +275,14 @@ class Disconnection {
         const auto receives = [this](const Standby &standby) { return still_receives(standby); };
         const auto none_receives = [&] { return std::ranges::none_of(standbys, receives); };
         // A standby applies the setting only when its replay has caught up. It keeps receiving until then.
-        if (!await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
+        if (!op_.await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
             for (const Standby &standby : standbys) {
                 if (receives(standby)) {
                     (void)op_.execute(standby.node, fmt::format("COPY (SELECT WHERE false) TO PROGRAM 'kill {}'",
                                                                 standby.receiver_pid));
                 }
             }
-            (void)await(none_receives, kReceiverExitTime, kReceiverExitPoll);
+            (void)op_.await(none_receives, kReceiverExitTime, kReceiverExitPoll);
         }
         for (const Standby &standby : standbys) {
             if (receives(standby)) {
@@ -350,21 +359,24 @@ class PrimaryRecheck {
     explicit PrimaryRecheck(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
         if (primary_ >= 0 && op.snapshot(primary_).status == NodeStatus::down) {
             ended_ = false;
-            asking_ = std::jthread([this](const std::stop_token &stop) { run_queries(stop); });
+            asking_ = op.surroundings.start_thread([this] { run_queries(); });
         }
     }
+    ~PrimaryRecheck() { is_needed_ = false; }
 
     bool may_be_running() const { return !ended_ || answers_; } // the primary has not refused the connection
 
     bool primary_is_back() {
         const auto in_use = [this] { return op_.shared.primary_node() >= 0; };
-        (void)await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime, 1ms);
-        return in_use() || (answers_ && await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
+        (void)op_.await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime,
+                        1ms);
+        return in_use() ||
+               (answers_ && op_.await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
     }
 
   private:
-    void run_queries(const std::stop_token &stop) {
-        for (bool silent = true; silent && !stop.stop_requested();) {
+    void run_queries() {
+        for (bool silent = true; silent && is_needed_;) {
             const auto asked_at = monotonic_now();
             const auto recovers = op_.query_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kRecheckTime);
             answers_ = recovers && recovers->front() == "f";
@@ -378,7 +390,8 @@ class PrimaryRecheck {
     const std::chrono::nanoseconds began_ = monotonic_now();
     std::atomic<bool> answers_ = false;
     std::atomic<bool> ended_ = true;
-    std::jthread asking_; // declared last, because the thread uses the other members
+    std::atomic<bool> is_needed_ = true;
+    std::unique_ptr<Surroundings::Thread> asking_; // declared last, because the thread uses the other members
 };
 
 // Returns the standbys that must follow the successor. This includes a standby that was considered down but answered
@@ -439,7 +452,7 @@ Succession fence(RunningOperation &op, Succession succession, const std::optiona
 // Waits for the workers and peers that have not applied the hold in time, while they could still acknowledge a commit
 // that the survey would miss. The wait ends: a peer loses its right to write, and a hanging worker is replaced.
 Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
-    const bool has_guarantee = !op.force && (op.shared.num_sync() > 0 || op.shared.synchronous_unknown());
+    const bool has_guarantee = !op.force && commit_holders(op.shared).protects_commits();
     const auto is_safe = [&] {
         return op.needs_permission
                    ? op.shared.peers_comply() // this includes the local workers
@@ -447,7 +460,7 @@ Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
     };
     log_at(LogLevel::warning, "some workers did not stop using the lost primary in time");
     op.reporter.progress(5, "waiting until no worker can use the lost primary");
-    while (!await(is_safe, 10ms, 1ms)) {
+    while (!op.await(is_safe, 10ms, 1ms)) {
         if (op.reporter.must_stop()) {
             return Error{kStoppedEarly};
         }
@@ -480,11 +493,24 @@ int complete(RunningOperation &op, const Succession &succession) {
                                            problems.empty() ? "" : "; " + problems, succession.warnings));
 }
 
+// Returns true if the agreed successor has left recovery, but counts as a second primary because the old one is back.
+// Writes have been held since the agreement, so the old primary has no later commit.
+bool is_promoted_beside_primary(RunningOperation &op, int node) {
+    const int primary = op.shared.primary_node();
+    if (primary < 0 || primary == node || op.snapshot(node).role != NodeRole::primary) {
+        return false;
+    }
+    const auto rows = op.query(node, kServerStatusQuery);
+    const auto status = rows && rows->size() == 1 ? parse_server_status(rows->front()) : std::nullopt;
+    return status && !status->in_recovery && status->system_identifier == op.system_identifier &&
+           status->timeline > op.shared.accepted_history().timeline;
+}
+
 } // namespace
 
 int run_failover(RunningOperation &op) {
-    if (op.resumes && !op.needs_permission) {
-        const Status promoted = settle_promotion(op, op.operation.node);
+    if (op.resumes && (!op.needs_permission || is_promoted_beside_primary(op, op.operation.node))) {
+        const Status promoted = op.needs_permission ? Ok{} : settle_promotion(op, op.operation.node);
         return promoted ? complete(op, {.successor = op.operation.node,
                                         .loss = "the promotion had begun before the old primary returned"})
                         : op.reporter.fail(promoted.error().message);
@@ -492,7 +518,7 @@ int run_failover(RunningOperation &op) {
     // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
     // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
     const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
-    const bool is_held = await(workers_held, kWorkersHeldTime, 1ms);
+    const bool is_held = op.await(workers_held, kWorkersHeldTime, 1ms);
     PrimaryRecheck recheck(op);
     if (const Status safe = is_held ? Ok{} : await_late_writers(op, recheck); !safe) {
         return op.reporter.fail(safe.error().message);

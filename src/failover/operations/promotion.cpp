@@ -1,6 +1,8 @@
 // promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
 #include "common/log.h"
+#include "failover/commit_holders.h"
 #include "failover/operations/steps.h"
+#include "failover/synchronous_policy.h"
 #include "pgclient/server_queries.h"
 
 #include <algorithm>
@@ -27,7 +29,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
     for (size_t i = 0; i < nodes.size(); i++) {
         Result<Rows> &rows = queries[i].answer;
         if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = op.server(nodes[i]).query(statement(nodes[i], false), timeout);
+            rows = op.query(nodes[i], statement(nodes[i], false), timeout);
         }
         if (rows) {
             ServerAnswers &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
@@ -75,7 +77,7 @@ void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::ve
         }
         std::erase_if(asked, [&](int node) { return !nodes[static_cast<size_t>(node)].answered; });
         if (!settled) {
-            std::this_thread::sleep_for(pause);
+            op.pause(pause);
         }
     }
 }
@@ -115,7 +117,8 @@ Succession survey_standbys(RunningOperation &op, bool is_switchover) {
             facts.synchronous || (facts.maybe_synchronous && !is_switchover && facts.status != NodeStatus::removed);
         const bool may_be_promoting = facts.id == op.shared.accepted_history().successor &&
                                       facts.status != NodeStatus::down && facts.status != NodeStatus::removed;
-        if (node != op.operation.old_primary && (is_candidate(facts) || may_have_commits || may_be_promoting)) {
+        if ((node != op.operation.old_primary || facts.wrote_last) &&
+            (is_candidate(facts) || may_have_commits || may_be_promoting)) {
             asked.push_back(node);
         }
     }
@@ -306,7 +309,7 @@ class PromotionWait {
                                                                : Event::timeout;
             return event != Event::timeout;
         };
-        (void)await(happened, timeout_, kPromotionPoll);
+        (void)op_.await(happened, timeout_, kPromotionPoll);
         return event;
     }
 
@@ -383,7 +386,7 @@ class PromotionWait {
     Error withdrawn(bool primary_is_back) {
         if (primary_is_back) {
             const auto receives = [this] { return receives_from(op_, node_, old_primary()); };
-            (void)await(receives, kRejoinTime, kPromotionPoll);
+            (void)op_.await(receives, kRejoinTime, kPromotionPoll);
         }
         return {.message =
                     fmt::format("{}, and was not promoted{}", cause(), primary_is_back ? "; the primary is back" : ""),
@@ -456,7 +459,7 @@ Status settle_promotion(RunningOperation &op, int node) {
     op.reporter.progress(30, fmt::format("the primary is back, but {} may still be promoting", op.name(node)));
     bool was_idle = false;
     bool has_tried = false;
-    for (; !op.reporter.is_abandoned() && op.shared.primary_node() >= 0; std::this_thread::sleep_for(kSettlePoll)) {
+    for (; !op.reporter.is_abandoned() && op.shared.primary_node() >= 0; op.pause(kSettlePoll)) {
         const auto state = op.query_row(node, kStateQuery, 2);
         if (state && state->front() == "f") {
             return Ok{};
@@ -499,6 +502,13 @@ Status promote_over_sql(RunningOperation &op, int node, std::chrono::millisecond
 }
 
 Status promote(RunningOperation &op, int node) {
+    // The new primary commits nothing until the record names it. If this statement arrives late, commits only wait.
+    if (commit_holders(op.shared).needs_proof) {
+        const Status set = alter_setting(op, node, "synchronous_standby_names", std::string(kAwaitNoStandby));
+        if (Status loaded = set ? reload_server(op, node) : set; !loaded && (!op.force || op.resumes)) {
+            return loaded;
+        }
+    }
     return op.config.failover_command.empty() ? promote_over_sql(op, node, op.config.failover_command_timeout)
                                               : promote_by_command(op, node);
 }

@@ -24,16 +24,18 @@ namespace pgbalancer {
 // What is known of a node.
 struct NodeFacts {
     int node = -1; // index in the node table
-    int id = 0;
+    NodeNumber id{0};
     std::string name = {}; // the node's name in messages
     NodeStatus status = NodeStatus::up;
     NodeRole role = NodeRole::standby;
     double weight = 0;
+    int priority = 1;        // the tag failover_priority
     bool allowed = true;     // backend_flagN allows a failover
     bool nofailover = false; // nofailover and nosync are tags from backend_tagsN
     bool nosync = false;
     bool synchronous = false;       // the node is a synchronous standby, or may be the only one with some commits
     bool maybe_synchronous = false; // the synchronous standbys are not known, so the node counts as one
+    bool wrote_last = false;        // with synchronous_mode: the node was the last primary, and is now a standby
     bool refuses_logins = false;
     bool diverged = false;   // the node has diverged from the primary's history, now or earlier
     bool missed_wal = false; // for this field and the next, see NodeSnapshot
@@ -64,6 +66,7 @@ struct SuccessionRules {
     AcceptedHistory accepted = {};
     uint32_t num_sync = 0; // every acknowledged commit is on at least this many synchronous standbys
     SynchronousWarning doubt = SynchronousWarning::none;
+    bool needs_proof = false;       // see CommitHolders
     uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
     bool require_writable = false;  // a standby with NodeFacts::no_writes is promoted only if it is `wanted`
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
@@ -86,6 +89,8 @@ struct Assessment {
     std::string reason = {};         // why the node was chosen or rejected
     uint64_t lost_bytes = 0;         // WAL of the primary that the node lacks; set only if `eligible`
     uint64_t replay_bytes = 0;       // WAL that the node must replay before it becomes a primary
+    bool has_every_commit = false;   // synchronous replication proves that the node has every acknowledged commit
+    NodeSet ahead = {};              // the synchronous standbys that may have more WAL
 };
 
 struct Succession {

@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 #include "common/text_table.h"
+#include "failover/commit_holders.h"
 #include "failover/forecast.h"
 #include "failover/operation.h"
 #include "pgclient/optional_functions.h"
@@ -30,8 +31,8 @@ std::string time_text(int64_t wall_us) { return wall_us == 0 ? "-" : utc_time(wa
 std::string seconds_text(int64_t us) { return us == 0 ? "-" : fmt::format("{:.3f}", double(us) / 1e6); }
 
 std::string number_of(const SharedState &shared, int index) {
-    const int id = id_of_node(shared, index);
-    return id < 0 ? "-" : std::to_string(id);
+    const NodeNumber id = id_of_node(shared, index);
+    return !names_node(id) ? "-" : to_text(id);
 }
 
 // Without a primary, a standby's lag behind the last primary is shown, which helps to choose a successor.
@@ -46,7 +47,7 @@ std::string lag_text(const SharedState &shared, const NodeReport &node) {
 std::string remark_of(const SharedState &shared, const NodeReport &report) {
     const NodeSnapshot &node = report.snapshot;
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
-                     : report.is_primary                    ? warning_of(shared.synchronous_warning())
+                     : report.is_primary                    ? warning_of(commit_holders(shared).doubt)
                                                             : "");
     for (const std::string &remark :
          {login_remark(report.logins), shared.settings_remark(report.index), refusal_remark(report.refused_functions()),
@@ -70,7 +71,7 @@ std::string report_nodes(const SharedState &shared) {
     std::vector<TableRow> rows{{"node", "address", "status", "role", "weight", "timeline", "lag", "since", "remark"}};
     for (const NodeReport &report : read_node_reports(shared)) {
         const NodeSnapshot &node = report.snapshot;
-        rows.push_back({std::to_string(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
+        rows.push_back({to_text(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
                         std::string(name_of(node.status)),
                         std::string(name_of(node.role)) + (report.is_primary ? " *" : ""), weight_text(node.weight),
                         report.seen.timeline != 0 ? std::to_string(report.seen.timeline) : "-",

@@ -5,6 +5,7 @@
 #include "common/text.h"
 #include "config/discovery.h"
 #include "failover/commands.h"
+#include "failover/commit_holders.h"
 #include "failover/operation.h"
 #include "failover/successor.h"
 #include "main/nodes/cluster_report.h"
@@ -79,6 +80,14 @@ bool ClusterOperations::is_taken_out(int node) const { return pgbalancer::is_tak
 
 std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
 
+std::string ClusterOperations::why_mode_is_refused(const Config &next) const {
+    if (parts_.config.synchronous_mode != SynchronousMode::off || next.synchronous_mode == SynchronousMode::off ||
+        commit_holders(shared_).needs_proof) {
+        return {};
+    }
+    return why_no_synchronous_mode(last_answers(shared_, next));
+}
+
 // ---- Starting an operation ----
 
 NextCheck ClusterOperations::check() {
@@ -99,7 +108,7 @@ NextCheck ClusterOperations::check() {
     if (resume_promotion()) {
         return running() || record_.promised == kMissingNode ? std::nullopt : std::optional(promotion_retry_at_);
     }
-    if (missing_.primary >= 0) {
+    if (names_node(missing_.primary)) {
         return std::nullopt; // the primary may be running, and the node that this pgbalancer last used is outdated
     }
     const bool maintenance = shared_.in_maintenance();
@@ -419,7 +428,7 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (std::string why = why_promise_forbids(record_, kind, node); !why.empty()) {
         return refuse(std::move(why));
     }
-    if (missing_.primary >= 0 && !(is_promotion(kind) && options.force)) {
+    if (names_node(missing_.primary) && !(is_promotion(kind) && options.force)) {
         return refuse(std::string(hold_owner().text.view()));
     }
     if (const NodeSnapshot target = node >= 0 ? snapshots()[node] : NodeSnapshot();
@@ -559,8 +568,10 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         check_promotion();
         break;
     case OperationStep::promoted:
-        // Do not return a restarted primary to service if an operator has detached it meanwhile.
-        if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
+        // Do not return a restarted primary to service if an operator has detached it, or it has been replaced.
+        if (report.node >= 0 &&
+            !(operation_.kind == OperationKind::restart &&
+              (is_taken_out(report.node) || (former_primary_ >= 0 && former_primary_ != report.node)))) {
             operation_.node = report.node;
             former_primary_ = report.node;
             if (watchdog_ != nullptr) {

@@ -120,6 +120,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     StartResult cancel_outcome(uint64_t id) const override;
     // Returns why a reload must not remove this node now, or "" if it may.
     std::string why_needed(int node) const;
+    // Returns why a reload to `next` must not turn synchronous_mode on, or "" if it may, or does not.
+    std::string why_mode_is_refused(const Config &next) const;
 
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
     // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
@@ -145,8 +147,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void hold_for_new_primary(bool on);
     // The numbers that the agreed state has for nodes which this configuration lacks.
     struct MissingNodes {
-        int promised = -1; // valid while the promised node is kMissingNode
-        int primary = -1;  // -1 = not missing. Otherwise writes are held here, and only a forced promotion may begin
+        NodeNumber promised = kNoNodeNumber; // valid while the promised node is kMissingNode
+        NodeNumber primary = kNoNodeNumber;  // if set, writes are held here, and only a forced promotion may begin
     };
     // `promised` is the index of the promised node, which a reload may have added, or else negative.
     void note_missing(MissingNodes missing, int promised);

@@ -65,7 +65,7 @@ void ClusterOperations::hold_for_new_primary(bool on) {
 // Publishes the holds of all owners. A new hold begins before an old one ends, so no session slips through.
 void ClusterOperations::apply_holds() {
     uint64_t reasons = session_holds(record_) | agreed_holds_;
-    if (missing_.primary >= 0 || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
+    if (names_node(missing_.primary) || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
         reasons |= kHoldFailover;
     }
     // While the end of a hold waits for agreement, its last owner stays published.
@@ -79,6 +79,7 @@ void ClusterOperations::apply_holds() {
             }
         }
     }
+    parts_.nodes.update_promise();
     if (reasons == 0) {
         record_hold_time();
     }
@@ -86,7 +87,7 @@ void ClusterOperations::apply_holds() {
 }
 
 HoldOwner ClusterOperations::hold_owner() const {
-    if (missing_.primary < 0) {
+    if (!names_node(missing_.primary)) {
         return describe_hold(record_,
                              record_.promised == kMissingNode ? missing_.promised : parts_.nodes.id(record_.promised));
     }
@@ -124,7 +125,9 @@ std::string ClusterOperations::why_needed(int node) const {
         (is_promotion(last.kind) || node == last.node || node == last.old_primary)) {
         return fmt::format("a {} is running (operation {})", name_of(last.kind), last.id);
     }
-    return node == record_.promised ? "its agreed promotion is unfinished" : "";
+    const bool awaits_agreement =
+        record_.promoted && node == parts_.nodes.nominee() && node != parts_.nodes.agreed_primary();
+    return node == record_.promised || awaits_agreement ? "its agreed promotion is unfinished" : "";
 }
 
 // ---- The agreed promotion ----

@@ -3,6 +3,7 @@
 
 #include "common/json.h"
 #include "config.h"
+#include "failover/commit_holders.h"
 #include "failover/forecast.h"
 #include "pgclient/logins.h"
 #include "restapi/core/api_server.h"
@@ -55,7 +56,7 @@ class ClusterMetrics {
     // Writes a sample with the labels of the node, and perhaps one more. `ending` is a suffix of the metric's name.
     void node_sample(const NodeReport &node, auto value, MetricLabel label = {}, std::string_view ending = {}) {
         const std::string hostname = valid_utf8(node.snapshot.hostname.view());
-        text_.sample(ending, {{"node_id", std::to_string(node.snapshot.id)}, {"hostname", hostname}, label},
+        text_.sample(ending, {{"node_id", to_text(node.snapshot.id)}, {"hostname", hostname}, label},
                      static_cast<double>(value));
     }
     template <class Read>
@@ -101,6 +102,10 @@ class ClusterMetrics {
         }
         per_node("backend_queries", counter, "Statements sent to a node",
                  [](const NodeReport &node) { return node.totals.queries(); });
+        per_node("backend_synchronous", gauge, "1 if the node is a synchronous standby, else 0",
+                 [this](const NodeReport &node) {
+                     return !node.is_primary && is_reported_as_synchronous(shared_, node.index) ? 1 : 0;
+                 });
         // A node whose lag is unknown has no sample.
         text_.family("backend_replication_lag_bytes", gauge, "How far a node's replay is behind the primary");
         for (const NodeReport &node : nodes_) {

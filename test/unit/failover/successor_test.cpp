@@ -14,7 +14,7 @@ constexpr uint64_t kEnd = 1000 * kMegabyte; // of what the lost primary, node 0,
 // A standby that has received up to there and has so much left to replay.
 NodeFacts standby(int node, uint64_t received, uint64_t left = 0, double weight = 1) {
     return {.node = node,
-            .id = node,
+            .id = NodeNumber{node},
             .name = "node " + std::to_string(node),
             .weight = weight,
             .answered = true,
@@ -86,7 +86,7 @@ TEST(the_best_standby_is_chosen) {
         {"who has received most", {standby(1, kEnd - 1, 0, 9), standby(2, kEnd)}, kPlain, 2, "received the most"},
         {"the timeline of an unfinished promotion first",
          {standby(1, kEnd), on_timeline(standby(2, 9), 2)},
-         with([](SuccessionRules &r) { r.accepted.successor = 3; }),
+         with([](SuccessionRules &r) { r.accepted.successor = NodeNumber{3}; }),
          2,
          "received the most"},
         {"by weight where several have",
@@ -197,7 +197,7 @@ TEST(unfit_standbys_are_rejected) {
          "only standby"},
         {"one was promoted already",
          {standby(1, kEnd), but(standby(2, 9), [](NodeFacts &f) { f.reported.in_recovery = false; })},
-         with([](SuccessionRules &r) { r.accepted.successor = 2; }),
+         with([](SuccessionRules &r) { r.accepted.successor = NodeNumber{2}; }),
          2,
          "has already been promoted"},
         {"one was promoted by hand since its last check",
@@ -431,4 +431,21 @@ TEST(a_standby_does_not_win_with_wal_from_a_restored_primary) {
     assert_true(decide_succession(nodes, kPlain).obstacle.ends_with("bctl nodes promote 1 --force"));
     nodes[0].status = NodeStatus::down;
     assert_int_equal(decide_succession(nodes, kPlain).successor, 2);
+}
+
+TEST(with_synchronous_mode_a_successor_needs_the_wal_of_a_holder) {
+    SuccessionRules rules = kPlain;
+    rules.needs_proof = true;
+    const auto successor = [&](NodeFacts first) {
+        return decide_succession(std::vector{std::move(first), standby(2, kEnd - 100)}, rules).successor;
+    };
+    assert_int_equal(successor(standby(1, kEnd)), -1);
+    rules.num_sync = 1;
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 50))), 1);
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 200))), 2);
+    assert_int_equal(successor(silent(synchronous(standby(1, kEnd - 200)))), -1);
+    assert_int_equal(successor(but(silent(synchronous(standby(1, kEnd))), [](NodeFacts &f) { f.diverged = true; })),
+                     -1);
+    rules.require_lag_below = 1;
+    assert_int_equal(successor(synchronous(standby(1, kEnd - 50))), -1);
 }

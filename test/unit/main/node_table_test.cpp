@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "failover/commit_holders.h"
 #include "unit/test.h"
 
 using namespace pgbalancer;
@@ -16,9 +17,9 @@ std::chrono::nanoseconds now;
 Config two_nodes() {
     Config config;
     config.backends.resize(2);
-    config.backends[0].id = 0;
+    config.backends[0].id = NodeNumber{0};
     config.backends[0].hostname = "first";
-    config.backends[1].id = 7;
+    config.backends[1].id = NodeNumber{7};
     config.backends[1].hostname = "second";
     config.backends[1].weight = 3;
     return config;
@@ -101,7 +102,7 @@ struct Fixture {
     NodeSnapshot snapshot(int node) {
         NodeSnapshot result;
         if (!shared.read_node(node, result)) {
-            result.id = -1;
+            result.id = kNoNodeNumber;
         }
         return result;
     }
@@ -642,13 +643,13 @@ TEST(nodes_come_and_go) {
     Config next = f.config;
     next.backends[1].removed = true;
     next.backends.push_back(next.backends[0]);
-    next.backends[2].id = 9;
+    next.backends[2].id = NodeNumber{9};
     f.table.configure(next);
     const NodeStatus removed = f.status(1);
     const NodeStatus added = f.status(2);
     const int count = f.shared.node_count();
-    const int found = f.table.find_id(9);
-    const int lost = f.table.find_id(7);
+    const int found = f.table.find_id(NodeNumber{9});
+    const int lost = f.table.find_id(NodeNumber{7});
     const bool heard = f.see(1, kPrimary);
     f.see(2, kStandby);
     next.backends[1].removed = false;
@@ -672,7 +673,7 @@ TEST(a_slot_may_be_reused_by_another_node) {
     next.backends[1].removed = true;
     f.table.configure(next);
     next.backends[1].removed = false;
-    next.backends[1].id = 9;
+    next.backends[1].id = NodeNumber{9};
     next.backends[1].hostname = "192.0.2.9";
     f.table.configure(next);
     const NodeStatus given = f.status(1);
@@ -682,7 +683,8 @@ TEST(a_slot_may_be_reused_by_another_node) {
     int of_former = 0;
     f.shared.for_each_event(
         [&](const Event &event) { of_former += event.node == 1 && event.text.view().ends_with("-> removed") ? 1 : 0; });
-    assert_true(given == NodeStatus::connecting && published.id == 9 && published.hostname.view() == "192.0.2.9");
+    assert_true(given == NodeStatus::connecting && published.id == NodeNumber{9} &&
+                published.hostname.view() == "192.0.2.9");
     assert_int_equal(f.shared.node_counters(0, 1).selects.load(), 0);
     assert_int_equal(of_former, 0);
     assert_false(known);
@@ -725,7 +727,7 @@ TEST(the_synchronous_standbys_are_unknown_at_the_start_unless_replication_is_asy
         Fixture f;
         f.see(1, c.second);
         f.see(0, c.first);
-        if (f.shared.synchronous_unknown() != c.unknown) {
+        if (commit_holders(f.shared).is_unknown != c.unknown) {
             fail_msg("%s", c.what);
         }
     }
@@ -735,7 +737,7 @@ TEST(unknown_synchronous_standbys_are_saved_and_agreed_until_the_primary_is_samp
     Fixture f;
     f.begin().see(0, kSynchronousPrimary);
     const SavedNodes unsampled = f.table.saved_nodes();
-    f.shared.note_synchronous_unknown(false); // as the health process does
+    f.shared.synchronous().sampled.write({.sampled = f.shared.synchronous().stamp()}); // as the health process does
     f.see(0, kGone);
     f.see(0, kSynchronousPrimary);
     const SavedNodes sampled = f.table.saved_nodes();
@@ -746,7 +748,7 @@ TEST(unknown_synchronous_standbys_are_saved_and_agreed_until_the_primary_is_samp
     Fixture peer;
     (void)peer.table.adopt(unsampled);
     assert_true(unsampled.synchronous_unknown && !sampled.synchronous_unknown);
-    assert_true(restarted.shared.synchronous_unknown() && peer.shared.synchronous_unknown());
+    assert_true(commit_holders(restarted.shared).is_unknown && commit_holders(peer.shared).is_unknown);
 }
 
 TEST(the_saved_state_applies_after_a_restart) {
@@ -756,13 +758,13 @@ TEST(the_saved_state_applies_after_a_restart) {
     (void)before.table.detach(1, 0s, true);
     (void)before.table.set_weight(0, 4, former);
     before.see(0, {.timeline = 3});
-    before.shared.note_synchronous(1, true);
-    before.shared.note_num_sync(2);
+    before.shared.synchronous().sampled.write(
+        {.nodes = 0b10, .num_sync = 2, .sampled = before.shared.synchronous().stamp()});
     const SavedNodes saved = before.table.saved_nodes();
 
     Fixture after(two_nodes(), saved);
-    const bool waited_for = after.shared.is_synchronous(1) && !after.shared.is_synchronous(0);
-    const uint32_t num_sync = after.shared.num_sync();
+    const bool waited_for = commit_holders(after.shared).nodes[1] && !commit_holders(after.shared).nodes[0];
+    const uint32_t num_sync = commit_holders(after.shared).num_sync;
     const NodeStatus at_once = after.status(1);
     const double weight = after.snapshot(0).weight;
     after.see(0, {.timeline = 2});
@@ -775,7 +777,7 @@ TEST(the_saved_state_applies_after_a_restart) {
     Config moved = two_nodes();
     moved.backends[1].port++;
     Fixture elsewhere(moved, saved);
-    const bool another_waited_for = elsewhere.shared.is_synchronous(1);
+    const bool another_waited_for = commit_holders(elsewhere.shared).nodes[1];
     assert_true(at_once == NodeStatus::detached && weight == 4);
     assert_true(waited_for && num_sync == 2 && !another_waited_for);
     assert_int_equal(older, -1);
@@ -820,7 +822,7 @@ Config three_nodes() {
     config.backends.resize(3);
     for (int i = 0; i < 3; i++) {
         BackendConfig &backend = config.backends[static_cast<size_t>(i)];
-        backend.id = i;
+        backend.id = NodeNumber{i};
         backend.hostname = "db" + std::to_string(i);
         backend.weight = 1;
     }
@@ -871,7 +873,7 @@ TEST(another_primary_takes_writes_at_once) {
     PeerFixture f(NodeTable::PeerRole::follows);
     SavedNodes agreed = leaders_view();
     f.table.adopt(agreed);
-    agreed.primary = 2;
+    agreed.primary = NodeNumber{2};
     agreed.epoch = 1000;
     f.table.adopt(agreed);
     const NodeSnapshot successor = f.snapshot(2);
@@ -986,9 +988,9 @@ TEST(an_agreed_primary_that_is_the_former_primary_here_is_not_used) {
 
 TEST(unknown_agreed_nodes_are_ignored) {
     SavedNodes agreed = leaders_view();
-    agreed.nodes[0].id = 9; // numbers of discovered nodes may differ
+    agreed.nodes[0].id = NodeNumber{9}; // numbers of discovered nodes may differ
     agreed.nodes[1].port = 1;
-    agreed.primary = 9;
+    agreed.primary = NodeNumber{9};
     PeerFixture f(NodeTable::PeerRole::follows);
     const NodeTable::Adoption adoption = f.table.adopt(agreed);
     assert_int_equal(adoption.unknown_nodes.size(), 1);

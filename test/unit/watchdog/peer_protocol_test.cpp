@@ -194,6 +194,7 @@ PeerHeartbeat full_heartbeat() {
             .address = true,
             .unfit = true,
             .no_disk = true,
+            .knows_synchronous_mode = true,
             .leaving = true,
             .founder = 2,
             .lost = {1, uint64_t{1} << 63},
@@ -205,7 +206,7 @@ PeerHeartbeat full_heartbeat() {
                         .lsn = 30,
                         .record_lsn = 20,
                         .next_xid = 700,
-                        .writer = 1,
+                        .writer = NodeNumber{1},
                         .generation = 5},
             .former_lsns = "20 db1:5432\n30 /run/my sockets:5433\n"};
 }
