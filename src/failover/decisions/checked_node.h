@@ -92,6 +92,6 @@ std::string standby_would_lose_wal(const CheckedNode &subject);
 std::string rewind_would_lack_wal(const CheckedNode &subject);
 std::string has_unused_slots(const CheckedNode &subject);
 std::string cannot_keep_node_slots(const CheckedNode &subject);
-std::string nears_slot_limit(const CheckedNode &subject);
+std::string slots_lose_wal(const CheckedNode &subject);
 
 } // namespace pgbalancer

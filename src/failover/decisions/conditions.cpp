@@ -340,6 +340,10 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersConfirming | kHindersPromotion,
      .problem = cannot_be_managed},
     {.name = "synchronous_mode", .hinders = kHindersConfirming, .problem = lacks_synchronous_standby},
+    {.name = "can_be_named",
+     .query = "SELECT setting <> '' AND setting !~ 'application_name' AND source <> 'command line' "
+              "FROM pg_settings WHERE name = 'primary_conninfo'",
+     .needs_superuser = true},
     {.name = "own_name",
      .hinders = kHindersConfirming,
      .problem = shares_streaming_name,
@@ -368,13 +372,18 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersKeepingWal,
      .warning = true,
      .problem = cannot_keep_node_slots},
+    {.name = "slot_users",
+     .query = "SELECT string_agg(slot_name || ' ' || application_name, chr(10)) FROM pg_replication_slots "
+              "JOIN pg_stat_replication ON pid = active_pid WHERE slot_name ~ '^pgbalancer_node_'"},
+    // A round replaces a lost slot with one that has no position.
+    {.name = "empty_slots",
+     .query = "SELECT string_agg(slot_name, chr(10)) FROM pg_replication_slots WHERE slot_name ~ '^pgbalancer_node_' "
+              "AND coalesce(wal_status, 'lost') = 'lost' AND current_setting('max_slot_wal_keep_size') <> '-1'"},
     {.name = "filling_slots",
      .query = "SELECT string_agg(slot_name, chr(10)) FROM pg_replication_slots WHERE slot_name ~ '^pgbalancer_node_' "
               "AND safe_wal_size < pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 2",
      .hinders = kHindersKeepingWal,
-     .warning = true,
-     .problem = nears_slot_limit,
-     .hint = "start, recover or remove the node, or raise the limit"},
+     .problem = slots_lose_wal},
     // The five largest slots that hold more WAL than the server would have anyway. A standby's copies of failover slots
     // are never active. The row is costly, because its message changes with each answer, and is then logged again.
     {.name = "unused_slots",

@@ -298,12 +298,13 @@ std::string lacks_synchronous_standby(const CheckedNode &subject) {
     if (!member.empty()) {
         return member + ", and may lose commits in a failover\tupdate that pgbalancer";
     }
-    if (const SynchronousStatus status = shared->synchronous().status.read(); !status.problem.view().empty()) {
+    const auto holds = [&](const CheckedNode &node) { return promise.holders[node.node]; };
+    const SynchronousStatus status = shared->synchronous().status.read();
+    if (std::ranges::any_of(subject.other_standbys(), holds)) {
         return std::string(status.problem.view());
     }
-    const auto holds = [&](const CheckedNode &node) { return promise.holders[node.node]; };
-    if (std::ranges::any_of(subject.other_standbys(), holds)) {
-        return {};
+    if (!status.problem.view().empty()) {
+        return fmt::format("no failover is possible: {}", status.problem.view());
     }
     if (!shared->storage_error().empty() && !shared->synchronous().record.read().is_stored) {
         return "if commits wait for a synchronous standby, it cannot be released until the state is stored";
@@ -314,7 +315,9 @@ std::string lacks_synchronous_standby(const CheckedNode &subject) {
                  "standby";
 }
 
-std::string shares_streaming_name(const CheckedNode &subject) {
+namespace {
+
+std::string describe_shared_name(const CheckedNode &subject) {
     if (!is_managed(subject) || !subject.is_standby() || subject.backend().tags.nosync()) {
         return {};
     }
@@ -326,6 +329,27 @@ std::string shares_streaming_name(const CheckedNode &subject) {
         }
     }
     return {};
+}
+
+bool can_be_named(const CheckedNode &standby) {
+    return standby.answer("can_be_named") == "true" && alter_system_is_off(standby).empty();
+}
+
+} // namespace
+
+// A command-line tool does not ask the operator for what the service does by itself.
+std::string shares_streaming_name(const CheckedNode &subject) {
+    return subject.cluster.shared == nullptr && can_be_named(subject) ? "" : describe_shared_name(subject);
+}
+
+std::vector<int> standbys_to_name(const ClusterAnswers &cluster) {
+    std::vector<int> nodes;
+    for (const CheckedNode &node : CheckedNode(cluster, -1).all_nodes()) {
+        if (can_be_named(node) && !node.backend().many_servers && !describe_shared_name(node).empty()) {
+            nodes.push_back(node.node);
+        }
+    }
+    return nodes;
 }
 
 std::string list_was_changed(const CheckedNode &subject) {
@@ -368,8 +392,9 @@ bool would_lose_wal(const CheckedNode &standby) {
 
 } // namespace
 
+// With use_slots, cannot_keep_node_slots() gives the advice instead of this function and the next.
 std::string standby_would_lose_wal(const CheckedNode &subject) {
-    return would_lose_wal(subject)
+    return !keeps_node_slots(subject.cluster.config) && would_lose_wal(subject)
                ? fmt::format("nothing keeps WAL for this standby, so it may need a new base backup after a reboot\t{}",
                              kKeepWalHint)
                : "";
@@ -378,7 +403,9 @@ std::string standby_would_lose_wal(const CheckedNode &subject) {
 // pg_rewind reads the old primary's own WAL from the last common checkpoint on, and the rewound server then needs the
 // new primary's WAL. The standbys' slots keep neither.
 std::string rewind_would_lack_wal(const CheckedNode &subject) {
-    return promotes_standbys(subject.cluster.config) && subject.backend().allow_to_failover && keeps_no_wal(subject)
+    const Config &config = subject.cluster.config;
+    return !keeps_node_slots(config) && promotes_standbys(config) && subject.backend().allow_to_failover &&
+                   keeps_no_wal(subject)
                ? fmt::format("nothing keeps WAL for pg_rewind, so a former primary may need a new base backup after a "
                              "failover\t{}",
                              kKeepWalHint)
@@ -422,14 +449,62 @@ std::string cannot_keep_node_slots(const CheckedNode &subject) {
                : "";
 }
 
-std::string nears_slot_limit(const CheckedNode &subject) {
+namespace {
+
+std::string answer_of_primary(const SharedState &shared, const std::string &condition) {
+    const int primary = shared.primary_node();
+    return primary < 0 ? "" : last_answers(shared, primary)[condition];
+}
+
+} // namespace
+
+bool has_empty_slot(const SharedState &shared, int node) {
+    const NodeSnapshot known = current_snapshot(shared, node);
+    NodeObservation seen;
+    const bool streams =
+        shared.read_observation(node, seen) && seen.outcome == CheckOutcome::answered && seen.receiving;
+    return !streams && node != shared.primary_node() && !known.many_servers &&
+           !has_no_source(last_answers(shared, node)) &&
+           std::ranges::count(lines_of_answer(answer_of_primary(shared, "empty_slots")),
+                              fmt::format("{}{}", kNodeSlotPrefix, known.id)) > 0;
+}
+
+std::string other_user_of_slot(const SharedState &shared, int node) {
+    const std::string slot = fmt::format("{}{} ", kNodeSlotPrefix, current_snapshot(shared, node).id);
+    const std::string own_name = last_answers(shared, node)["standby_name"];
+    for (const std::string &line : lines_of_answer(answer_of_primary(shared, "slot_users"))) {
+        if (line.starts_with(slot) && !own_name.empty() && line != slot + own_name) {
+            return line.substr(slot.size());
+        }
+    }
+    return {};
+}
+
+// Filling and empty slots are one problem, so that the log does not call it resolved when a slot exceeds the limit.
+std::string slots_lose_wal(const CheckedNode &subject) {
+    if (!subject.is_primary()) {
+        return {};
+    }
+    const SharedState *shared = subject.cluster.shared;
+    std::vector<std::string> texts;
+    for (const CheckedNode &node : subject.all_nodes()) {
+        if (shared != nullptr && keeps_node_slots(subject.cluster.config) && has_empty_slot(*shared, node.node)) {
+            texts.push_back(fmt::format("the WAL for node {} is no longer kept, so that node probably needs recovery",
+                                        node.backend().id));
+        }
+    }
     std::vector<std::string> slots = lines_of_answer(subject.answer("filling_slots"));
     std::erase(slots, node_slot_name(subject.backend()));
-    return subject.is_primary() && !slots.empty()
-               ? fmt::format("these slots hold more than half of max_slot_wal_keep_size ({}), beyond which their "
-                             "nodes need a new base backup: {}",
-                             subject.answer("slot_limit"), fmt::join(slots, ", "))
-               : "";
+    if (!slots.empty()) {
+        texts.push_back(
+            fmt::format("these slots hold more than half of max_slot_wal_keep_size ({}), beyond which their "
+                        "nodes need a new base backup: {}",
+                        subject.answer("slot_limit"), fmt::join(slots, ", ")));
+    }
+    return texts.empty() ? ""
+                         : fmt::format("{}\t{}", fmt::join(texts, "; "),
+                                       slots.empty() ? "recover or remove the node"
+                                                     : "start, recover or remove the node, or raise the limit");
 }
 
 // ---- Stopping a standby ----

@@ -4,6 +4,7 @@
 #include "common/text.h"
 #include "failover/conditions.h"
 #include "failover/operations/steps.h"
+#include "pgclient/conninfo.h"
 
 #include <algorithm>
 #include <map>
@@ -239,12 +240,45 @@ class NodeSlots {
     SlotRound result_ = SlotRound::settled;
 };
 
+// Adds backend_application_nameN to the standby's primary_conninfo, unless that has a name by now.
+Status name_standby(RunningOperation &op, int node) {
+    const auto row = op.query_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')");
+    if (!row) {
+        return row.error();
+    }
+    auto options = parse_conninfo(row->front());
+    if (!options) {
+        return options.error();
+    }
+    if (options->empty() ||
+        std::ranges::count(*options, std::string("application_name"), &ConninfoOption::keyword) > 0 ||
+        op.reporter.must_stop() || !op.leads()) {
+        return Ok{};
+    }
+    const std::string &name = op.backend(node).application_name;
+    options->push_back({.keyword = "application_name", .value = name});
+    if (Status set = op.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(format_conninfo(*options)));
+        !set) {
+        return set;
+    }
+    log_at(LogLevel::notice, "{}: set the application_name in primary_conninfo to \"{}\"", op.name(node), name);
+    return op.execute(node, "SELECT pg_catalog.pg_reload_conf()");
+}
+
 } // namespace
 
-SlotRound run_slot_round(OperationContext context, SlotRound previous) {
+SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_slots) {
     const auto surroundings = real_surroundings(context);
     RunningOperation op(context, *surroundings);
-    return NodeSlots(op, previous == SlotRound::failed ? LogLevel::debug : LogLevel::warning).run();
+    const LogLevel error_level = previous == SlotRound::failed ? LogLevel::debug : LogLevel::warning;
+    SlotRound result = has_slots ? NodeSlots(op, error_level).run() : SlotRound::removed;
+    for (const int node : standbys_to_name(last_answers(op.shared, op.config))) {
+        if (const Status named = name_standby(op, node); !named) {
+            log_at(error_level, "synchronous_mode could not name a standby: {}", named.error().message);
+            result = SlotRound::failed;
+        }
+    }
+    return result;
 }
 
 std::string node_slot_on(RunningOperation &op, int node, int source) {

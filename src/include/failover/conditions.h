@@ -83,6 +83,14 @@ bool is_cascading(const Answers &standby, const Answers &primary);
 std::string streaming_name(const BackendConfig &server, const Answers &answers);
 // Returns why synchronous_mode would not work, or an empty text.
 std::string why_no_synchronous_mode(const ClusterAnswers &cluster);
+// Returns the indexes of the standbys that synchronous_mode must rename, because they share a default name.
+std::vector<int> standbys_to_name(const ClusterAnswers &cluster);
+
+// For use_slots, by the last answers. Returns true if the node does not stream, and its slot on the primary keeps no
+// WAL.
+bool has_empty_slot(const SharedState &shared, int node);
+// Returns the name of another WAL receiver that uses the node's slot on the primary, or an empty text.
+std::string other_user_of_slot(const SharedState &shared, int node);
 
 // Returns true if `command` uses backend_data_directoryN, and the server has found another server's data there.
 bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers);
@@ -110,9 +118,9 @@ std::string absence_warnings(const SharedState &shared, const Config &config, in
 // The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);
 
-// The problems that make health `degraded`: commits wait now, or a failover or synchronous replication would not work
-// as configured.
-inline constexpr unsigned kDegradesHealth =
-    kHindersCommits | kHindersFailoverTo | kHindersFollowing | kHindersEveryFailover | kHindersConfirming;
+// The problems that make health `degraded`: commits wait now, a node is losing its WAL, or a failover or synchronous
+// replication would not work as configured.
+inline constexpr unsigned kDegradesHealth = kHindersCommits | kHindersFailoverTo | kHindersFollowing |
+                                            kHindersEveryFailover | kHindersConfirming | kHindersKeepingWal;
 
 } // namespace pgbalancer

@@ -4,6 +4,8 @@
 // oldest WAL that their node needs. So a promoted standby already keeps the WAL for the other nodes, even those that
 // are down. The primary's own slot stays at the last checkpoint that the standbys have, where pg_rewind would begin.
 //
+// A round also gives names to the standbys that synchronous_mode cannot tell apart.
+//
 // A round stores nothing, and may be interrupted at any point.
 #pragma once
 
@@ -34,7 +36,7 @@ enum class SlotRound : uint8_t {
 };
 
 // Runs one round, and blocks. `context.operation.node` is the primary. Without use_slots, the round removes the node
-// slots. If `previous` has failed, errors are not logged as warnings again.
-SlotRound run_slot_round(OperationContext context, SlotRound previous);
+// slots. Unless `has_slots`, it only names standbys. If `previous` has failed, errors are not logged as warnings again.
+SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_slots);
 
 } // namespace pgbalancer

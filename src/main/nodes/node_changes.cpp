@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/conditions.h"
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/lost_commits.h"
 #include "main/nodes/node_table.h"
@@ -25,7 +26,7 @@ std::string service_text(bool detached) { return detached ? "detached" : "in ser
 
 std::string_view role_text(NodeRole role) { return role == NodeRole::unknown ? "role unknown" : name_of(role); }
 
-std::string cause_of(StreamingProblem hindrance) {
+std::string cause_of(StreamingProblem hindrance, const SharedState &shared, int node) {
     switch (hindrance) {
     case StreamingProblem::no_source: return "its primary_conninfo is empty";
     case StreamingProblem::other_source: return "its primary_conninfo does not point to the primary";
@@ -34,7 +35,9 @@ std::string cause_of(StreamingProblem hindrance) {
     case StreamingProblem::wal_gone:
     case StreamingProblem::unknown: break;
     }
-    return "the cause is unknown; see that server's log";
+    const std::string user = other_user_of_slot(shared, node);
+    return user.empty() ? "the cause is unknown; see that server's log"
+                        : fmt::format("\"{}\" uses its slot; clear primary_slot_name on that server", user);
 }
 
 } // namespace
@@ -114,7 +117,9 @@ void NodeTable::end_restart(int index, bool restarted) {
 bool NodeTable::can_judge(int index, int64_t asked_us) const {
     const Node &node = at(index);
     const NodeFault fault = node.published.fault;
-    const bool is_joining = fault == NodeFault::not_following || fault == NodeFault::starved;
+    const bool is_joining =
+        fault == NodeFault::not_following || fault == NodeFault::starved ||
+        (node.server.status == NodeStatus::up && fault == NodeFault::none && has_empty_slot(shared_, index));
     if (node.server.status == NodeStatus::starting || needs_check(index) || is_joining) {
         return false;
     }
@@ -154,6 +159,9 @@ NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
     const bool needs_proof = !force && before != AdminState::in_service && index == lineage_.last_primary &&
                              fault != NodeFault::none &&
                              judge_primary(now, lineage_, index, false).verdict == Judgement::unproven;
+    if (!force && fault == NodeFault::none && has_empty_slot(shared_, index)) {
+        return refuse("the standby does not stream, and its WAL is no longer kept; the node probably needs recovery");
+    }
     std::string loss;
     if (!needs_proof && fault != NodeFault::none && fault != NodeFault::unsteady &&
         fault != NodeFault::refuses_logins) {
@@ -426,9 +434,10 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
                            node.seen.timeline, lineage_.history.timeline);
     case NodeFault::starved:
         return fmt::format("the standby has stopped receiving WAL, and its data is getting stale: {}",
-                           cause_of(comparison_of(node).hindrance));
+                           cause_of(comparison_of(node).hindrance, shared_, index));
     case NodeFault::not_following:
-        return fmt::format("the standby does not follow the primary: {}", cause_of(comparison_of(node).hindrance));
+        return fmt::format("the standby does not follow the primary: {}",
+                           cause_of(comparison_of(node).hindrance, shared_, index));
     case NodeFault::diverged: return "the standby has diverged from the primary's history; the node needs recovery";
     case NodeFault::once_diverged:
         return "the server has diverged from the primary's history, and has not followed the primary since; the node "

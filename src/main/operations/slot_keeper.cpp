@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
+#include "failover/conditions.h"
 
 #include <sys/wait.h>
 
@@ -16,7 +17,8 @@ constexpr std::chrono::seconds kSlotPeriodAfterNews{1};
 
 void SlotKeeper::check(bool may_run) {
     has_slots_ = has_slots_ || keeps_node_slots(config_);
-    if (!has_slots_ || !may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
+    const bool is_needed = has_slots_ || config_.synchronous_mode != SynchronousMode::off;
+    if (!is_needed || !may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
         control_.reset();
         return;
@@ -27,6 +29,9 @@ void SlotKeeper::check(bool may_run) {
     }
     began_ = monotonic_now();
     seen_event_ = shared_.last_event();
+    if (!has_slots_ && standbys_to_name(last_answers(shared_, config_)).empty()) {
+        return;
+    }
     if (const Status started = start(); !started) {
         log_at(LogLevel::warning, "use_slots: {}", started.error().message);
     }
@@ -47,7 +52,7 @@ Status SlotKeeper::start() {
                                                 .operation = operation,
                                                 .commands = no_commands,
                                                 .needs_permission = config_.use_watchdog},
-                                               last_));
+                                               last_, has_slots_));
     };
     const Result<pid_t> pid = fork_child(
         title_,
@@ -67,7 +72,7 @@ bool SlotKeeper::reap(pid_t pid, int wait_status) {
     pid_ = 0;
     control_.reset();
     last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
-    has_slots_ = last_ != SlotRound::removed;
+    has_slots_ = has_slots_ && last_ != SlotRound::removed;
     return true;
 }
 

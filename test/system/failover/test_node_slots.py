@@ -1,8 +1,12 @@
 """use_slots: the servers keep the WAL that absent nodes need, within a limit."""
 
+import re
+
 import pytest
 
 from support.moving_cluster import await_outcome, await_successor, await_writes, recovery, slots, status_of
+from support.server_settings import configure
+from support.synchronous_mode import await_health, await_holder
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -101,13 +105,59 @@ def test_a_lost_standby_cannot_fill_the_disk(moving, guard):
     limit_slots(moving, 8 * primary.scalar("SELECT pg_size_bytes(current_setting('wal_segment_size'))") >> 20)
     balancer.reload()
     await_all_slots(moving, 0)
+    assert balancer.command("ctl", "detach", "2").returncode == 0
     moving.nodes[2].stop()
     write_segments(primary, 6)
-    await_condition(lambda: "need a new base backup: pgbalancer_node_2" in balancer.log_text(), 30)
+    await_health(balancer, "degraded", "more than half")
+    await_condition(lambda: re.search("WARNING.*need a new base backup: pgbalancer_node_2", balancer.log_text()), 30)
     status = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = 'pgbalancer_node_2'"
     assert primary.scalar(status) == "reserved"
     write_segments(primary, 5)
     await_condition(lambda: all(server.query(status) == [(None,)] for server in moving.nodes[:2]), 30, "the slots keep no WAL")
+    await_health(balancer, "degraded", "the WAL for node 2 is no longer kept")
+    assert "resolved: these slots" not in balancer.log_text()
+    moving.nodes[2].start()
+    refused = balancer.command("ctl", "attach", "2")
+    assert refused.returncode != 0 and "needs recovery" in refused.stderr
     assert balancer.command("ctl", "recover", "2").returncode == 0
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
     await_all_slots(moving, 0)
+    assert balancer.command("ctl", "attach", "2").returncode == 0
+    await_health(balancer, "ok")
     await_condition(lambda: status_of(balancer, 2) == "up", 30)
+
+
+def test_a_copy_that_takes_a_nodes_slot_is_named(moving, guard):
+    primary, standby, copy = moving.nodes
+    limit_slots(moving)
+    balancer = guard(use_slots="on", backend_hostname2=None, backend_port2=None)
+    await_slots(primary, [0], [1])
+    standby.stop()
+    configure(copy, "primary_slot_name", "pgbalancer_node_1")
+    await_slots(primary, [0], [1])
+    standby.start()
+    write_segments(primary, 1)
+    await_health(balancer, "degraded", '"server2" uses its slot; clear primary_slot_name on that server')
+
+
+@pytest.mark.parametrize("use_slots", ["off", "on"])
+def test_synchronous_mode_names_standbys_that_share_a_default_name(moving, guard, use_slots):
+    limit_slots(moving)
+    moving.primary.query("SELECT pg_create_physical_replication_slot('pgbalancer_node_9')")
+    for standby in moving.nodes[1:]:
+        configure(standby, "primary_conninfo", re.sub(r"application_name=\S+", "", standby.scalar("SHOW primary_conninfo")))
+    balancer = guard(synchronous_mode="on", use_slots=use_slots)
+    assert "also called" not in str(balancer.command("check", "--online"))
+    names = "SELECT application_name FROM pg_stat_replication ORDER BY 1"
+    await_condition(lambda: moving.primary.query(names) == [("server1",), ("server2",)], 30)
+    await_holder(balancer)
+    await_health(balancer, "ok")
+    assert ("pgbalancer_node_9" in slots(moving.primary)) == (use_slots == "off")
+    moving.primary.kill()
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+
+
+def test_servers_without_a_limit_get_only_the_advice_to_set_one(moving, guard):
+    limit_slots(moving, -1)
+    advice = str(guard(use_slots="on").command("check", "--online"))
+    assert "SET max_slot_wal_keep_size" in advice and "SET wal_keep_size" not in advice

@@ -299,6 +299,7 @@ def test_standbys_with_one_name_do_not_count(moving, guard):
     twin = moving.nodes[3 - first]
     configure(twin, "primary_conninfo", f"{twin.scalar('SHOW primary_conninfo')} application_name=SERVER{first}")
     await_health(balancer, "degraded", "several WAL receivers")
+    await_health(balancer, "degraded", "no failover is possible")
     await_obstacle(balancer, "without a synchronous standby")
     assert writes(balancer)
 
