@@ -394,7 +394,7 @@ void Session::attach(ServerConnection &server) {
     }
     memory_of(server).log.begin_lease();
     server.lease_to(*this);
-    if (transaction.deferred() && worker.topology().size() > 1) {
+    if (transaction.deferred() && !node_choice.is_chosen() && worker.topology().size() > 1) {
         server.want_input_copy(); // for another primary, if this one is lost
     }
     count_wait();
