@@ -313,6 +313,10 @@ constexpr Condition kConditions[] = {
               "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
               "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
      .needs_superuser = true},
+    // See Disconnection in operations/failover.cpp.
+    {.name = "disconnected",
+     .query = "strpos(current_setting('primary_conninfo'), '/disconnected-by-pgbalancer') > 0",
+     .needs_superuser = true},
     // A standby connects to a new primary only when it has replayed all its WAL.
     {.name = "delayed", .query = "current_setting('recovery_min_apply_delay')::interval > '10 s'"},
     {.name = "commits_after_failover", .hinders = kHindersWritesAfterFailover, .problem = commits_wait_after_failover},

@@ -249,7 +249,7 @@ void resume_unreachable_primary(RunningOperation &op, int successor) {
 
 // Disconnection keeps standbys from receiving WAL while this object lives, or until they get a new primary. It loads a
 // primary_conninfo that leads nowhere, and then restores postgresql.auto.conf without a reload. So any reload ends the
-// disconnection, even if this process dies.
+// disconnection. If this process dies, RejoinWatch finds the standbys by the condition "disconnected".
 class Disconnection {
   public:
     explicit Disconnection(RunningOperation &op) : op_(op) {}

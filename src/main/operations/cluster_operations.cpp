@@ -206,12 +206,14 @@ NextCheck ClusterOperations::check_rejoin() {
                           nodes[i].fault != NodeFault::other_cluster && parts_.config.backends[i].allow_to_failover &&
                           static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
-            standbys[i] = {.standby = seen.outcome == CheckOutcome::answered && seen.in_recovery &&
-                                      !has_no_source(last_answers(shared_, static_cast<int>(i))),
+            Answers answers = last_answers(shared_, static_cast<int>(i));
+            standbys[i] = {.standby =
+                               seen.outcome == CheckOutcome::answered && seen.in_recovery && !has_no_source(answers),
                            // WAL from an old timeline does not count: it comes from a replaced primary.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
                            .timeline = seen.timeline,
-                           .cascades = parts_.nodes.cascades(static_cast<int>(i))};
+                           .cascades = parts_.nodes.cascades(static_cast<int>(i)),
+                           .is_disconnected = answers["disconnected"] == "true"};
         }
     }
     rejoin_.forget(primary);
@@ -219,7 +221,11 @@ NextCheck ClusterOperations::check_rejoin() {
     if (decision.node >= 0) {
         begin_automatic(OperationKind::recovery, decision.node, primary);
     }
-    return decision.check_at;
+    // Polled: no message announces new answers.
+    constexpr auto kAnswersPoll = 2s;
+    const auto is_idle = [](const StandbyView &node) { return node.standby && !node.receiving; };
+    return std::ranges::any_of(standbys, is_idle) ? earliest(decision.check_at, monotonic_now() + kAnswersPoll)
+                                                  : decision.check_at;
 }
 
 // Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a primary.

@@ -95,7 +95,8 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
         } else if (!node.timeline) {
             node.timeline = std::max(nodes[i].timeline, 1U);
         }
-        if (!nodes[i].standby || node.timeline >= timeline) {
+        const bool is_disconnected = nodes[i].is_disconnected && !nodes[i].receiving;
+        if (!nodes[i].standby || (node.timeline >= timeline && !is_disconnected)) {
             node.idle_since.reset();
             continue;
         }

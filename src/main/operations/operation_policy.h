@@ -63,13 +63,14 @@ class AutoRecoveryWatch {
 //
 // RejoinWatch decides which standby to point at the current primary: one that was down when the primary changed, and
 // still tries to follow the old primary. A standby that has followed the current primary stays as it was set up, even
-// if its sender is down.
+// if its sender is down. The exception is a standby that an interrupted failover has left disconnected.
 
 struct StandbyView {
     bool standby = false; // the server answers and reports that it is a standby
     bool receiving = false;
-    uint32_t timeline = 0; // 0 = not known
-    bool cascades = false; // see NodeTable::cascades()
+    uint32_t timeline = 0;        // 0 = not known
+    bool cascades = false;        // see NodeTable::cascades()
+    bool is_disconnected = false; // a failover has made its primary_conninfo lead nowhere
 };
 
 struct RejoinDecision {

@@ -2,6 +2,7 @@
 // answers as NodeChecker, ForkReader, PositionSampler and HistoryChecker do. The conclusions are the product's.
 #pragma once
 
+#include "failover/conditions.h"
 #include "failover/history.h"
 #include "health/replication/history_checker.h"
 #include "health/replication/synchronous_watch.h"
@@ -147,6 +148,8 @@ class ModelHealth {
         seen.timeline = timeline;
         seen.server = static_cast<uint64_t>(server.started_us);
         seen.receiving = server.receives;
+        const bool is_disconnected = server.setting(kConninfo).find("/disconnected-by-pgbalancer") != std::string::npos;
+        store_answers(shared_, index, is_disconnected ? Answers{{"disconnected", "true"}} : Answers{});
         seen.replication = server.synchronous.needed > 0 ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
         if (!server.in_recovery && shared_.primary_node() == index) {
             note_position(index);

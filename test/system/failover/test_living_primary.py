@@ -267,6 +267,16 @@ def test_the_standbys_return_to_a_living_primary_if_the_promotion_fails(moving, 
     moving.await_roles("primary", "standby", "standby")
 
 
+def test_a_standby_that_a_killed_failover_left_disconnected_returns_to_the_primary(moving, guard):
+    standby = moving.nodes[1]
+    nowhere = standby.scalar("SELECT quote_literal(current_setting('primary_conninfo') || ' host=/disconnected-by-pgbalancer port=1')")
+    balancer = guard()
+    standby.query(f"ALTER SYSTEM SET primary_conninfo = {nowhere}")
+    standby.reload()
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    moving.await_roles("primary", "standby", "standby")
+
+
 def test_a_primary_that_sends_nothing_is_not_stopped(moving, guard):
     """Its machine may be gone, and the command would wait for it."""
     balancer = guard(demote_command="false", failover_require_stop="on", health_check_timeout="1s")

@@ -84,6 +84,7 @@ TEST(a_failing_node_does_not_hold_up_another) {
 
 constexpr StandbyView kReceives{.standby = true, .receiving = true};
 constexpr StandbyView kIdle{.standby = true};
+constexpr StandbyView kDisconnected{.standby = true, .is_disconnected = true};
 constexpr StandbyView kNone{}; // down, or a primary
 
 struct Moment {
@@ -112,6 +113,10 @@ TEST(an_idle_standby_is_repointed) {
         {"and again when the primary has changed",
          {{1s, {kNone, kIdle}, 1, -1, 8s}, {8s, {kNone, kIdle}, 1, 1, 0s}, {99s, {kNone, kIdle}, 2, 1, 0s}}},
         {"not without a promotion", {{1s, {kIdle}, 0, -1, 0s}, {99s, {kIdle}, 0, -1, 0s}}},
+        {"unless a failover has disconnected it",
+         {{1s, {kReceives}, 0, -1, 0s}, {2s, {kDisconnected}, 0, -1, 9s}, {9s, {kDisconnected}, 0, 0, 0s}}},
+        {"not when it receives again",
+         {{1s, {{.standby = true, .receiving = true, .is_disconnected = true}}, 0, -1, 0s}}},
         {"not when it is first seen on the primary's timeline", {{1s, {{.standby = true, .timeline = 2}}, 1, -1, 0s}}},
         {"but when it has the new timeline only from an archive",
          {{1s, {kReceives}, 0, -1, 0s}, {2s, {{.standby = true, .timeline = 2}}, 1, -1, 9s}}},
