@@ -48,10 +48,10 @@ struct Totals {
 class Cluster {
   protected:
     // With `is_managed`, the servers begin without synchronous standbys. The subclass fills `machines_`.
-    Cluster(unsigned seed, bool is_managed, Totals &totals)
+    Cluster(unsigned seed, bool is_managed, bool needs_peers, Totals &totals)
         : totals_(totals), chance_(seed), servers_(make_servers(chance_, is_managed)),
-          instances_(chance_.percent(30) ? 3 : 1), clients_(instances_.size()), watchdog_(chance_, instances_),
-          is_managed_(is_managed) {}
+          instances_(chance_.percent(30) || needs_peers ? 3 : 1), clients_(instances_.size()),
+          watchdog_(chance_, instances_), is_managed_(is_managed) {}
     ~Cluster() = default;
 
     // The moments at which something can fail. A step is one of an operation or of synchronous_mode, by the pgbalancer

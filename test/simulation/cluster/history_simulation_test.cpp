@@ -132,7 +132,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         return;
     }
     using enum Trouble;
-    const Plan plans[] = {
+    std::vector<Plan> plans = {
         {13},                          // a standby keeps streaming from a primary that was not stopped
         {57},                          // the primary is unreachable from pgbalancer's start
         {196},                         // the same, while its first check still runs
@@ -144,7 +144,12 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {2765, true},                      // a starting primary is cut off just before startup_grace ends
         {10918, true},                     // a reload changes the node numbers before the new primary is agreed
         {11305, true},                     // the old primary returns during a promotion, and then the leader is lost
+        {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
     };
+    for (unsigned seed = 1; seed <= 10; seed++) {
+        plans.push_back({.seed = seed, .script = Script::only_leader_sees_primary_starting});
+        plans.push_back({.seed = seed, .script = Script::lost_primary_starts_before_restart});
+    }
     for (const Plan &plan : plans) {
         if (Totals totals; !run_plan(plan, totals).empty()) {
             fail_msg("seed %u: %s", plan.seed, run_plan(plan, totals, true).c_str());

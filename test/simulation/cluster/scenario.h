@@ -29,17 +29,22 @@ enum class Trouble {
     count
 };
 
+// A sequence of events that random trouble rarely produces. The cluster has three pgbalancers.
+enum class Script { none, only_leader_sees_primary_starting, lost_primary_starts_before_restart };
+
 struct Plan {
     unsigned seed;
     bool is_managed = false;            // synchronous_mode is on or strict
     std::vector<Trouble> troubles = {}; // if set, only these occur, and more often
     WrongOrder wrong_order = WrongOrder::none;
     int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
+    Script script = Script::none; // if set, replaces the random trouble
 };
 
 class Scenario final : private Cluster {
   public:
-    Scenario(const Plan &plan, Totals &totals) : Cluster(plan.seed, plan.is_managed, totals), plan_(plan) {
+    Scenario(const Plan &plan, Totals &totals)
+        : Cluster(plan.seed, plan.is_managed, plan.script != Script::none, totals), plan_(plan) {
         const unsigned seed = plan.seed;
         const bool differs = has_peers() && chance_.percent(30);
         for (int number = 0; number < std::ssize(instances_); number++) {
@@ -85,6 +90,10 @@ class Scenario final : private Cluster {
         run_until([this] { return commits_ >= 2 && (!is_managed_ || servers_.keeps_commits); }, 10 * kSecond);
         if (plan_.crash_step > 0) {
             change_primary();
+        } else if (plan_.script == Script::only_leader_sees_primary_starting) {
+            cut_off_starting_primary();
+        } else if (plan_.script == Script::lost_primary_starts_before_restart) {
+            interrupt_restart_of_lost_primary();
         } else {
             make_random_trouble();
         }
@@ -175,6 +184,54 @@ class Scenario final : private Cluster {
         run_until([this] { return steps_to_crash_ == 0; }, 15 * kSecond);
         steps_to_crash_ = 0;
         run_until([] { return false; }, chance_.one_of({0, 8 * kSecond}));
+    }
+
+    void check_primary_until(NodeStatus status) {
+        Instance &instance = *leader();
+        instance.enter();
+        const int node = instance.machine.network.node_of(0);
+        for (int tries = 0; tries < 100 && current_snapshot(instance.shared, node).status != status; tries++) {
+            instance.health.suspect(node);
+            instance.health.turn();
+        }
+    }
+
+    // Returns the leader's number when the leader has seen the primary down, and a little later starting.
+    int crash_and_start_primary() {
+        run_until([this] { return writes_to(leader()) == 0; }, 10 * kSecond);
+        crash(0, 0);
+        check_primary_until(NodeStatus::down);
+        run_until([] { return false; }, 300 * kMs);
+        servers_.start(0);
+        check_primary_until(NodeStatus::starting);
+        return watchdog_.leader();
+    }
+
+    void cut_off_starting_primary() {
+        const int number = crash_and_start_primary();
+        machines_[number].network.check_timeout_us = 8 * kSecond; // longer than startup_grace
+        cut_off_server(0, number, INT64_MAX);
+        run_until([] { return false; }, 8 * kSecond);
+    }
+
+    // The next leader has seen the start before the restart, but not yet the stop.
+    void interrupt_restart_of_lost_primary() {
+        const int number = crash_and_start_primary();
+        servers_.has_slow_restarts = true;
+        while (!servers_[0].is_primary()) {
+            servers_.turn();
+        }
+        const int node = machines_[number].network.node_of(0);
+        note_request(
+            "restart",
+            leader()->operations.restart({.node = node, .force = false, .conditions = {}, .timeout = {}}).message);
+        leader()->on_nodes_changed();
+        if (!run_until([this] { return servers_[0].restart_ends_us != 0; }, 10 * kSecond)) {
+            return servers_.violate("the requested restart has not begun");
+        }
+        cut_off_server(0, -1, INT64_MAX);
+        watchdog_.hand_over((number + 1) % 3);
+        run_until([] { return false; }, 4 * kSecond);
     }
 
     void before_turn(int64_t passed_ms) override {

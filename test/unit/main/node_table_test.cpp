@@ -1106,6 +1106,17 @@ TEST(a_standby_that_was_checked_after_the_primary_causes_only_another_check) {
     assert_int_equal(f.table.primary(), 0);
 }
 
+TEST(a_standby_that_is_promoted_by_hand_beside_the_successor_is_not_used) {
+    WritingFixture f;
+    f.see(0, primary_at(105));
+    f.shared.set_hold(kHoldFailover, true);
+    f.see(0, kGone);
+    f.table.expect_promotion(1);
+    f.see(2, {.timeline = 2, .lsn = 500, .promoted_lsn = 105});
+    f.pass(1s);
+    assert_int_equal(f.table.primary(), -1);
+}
+
 TEST(an_expected_promotion_ends_when_another_node_takes_writes) {
     WritingFixture f;
     f.see(0, primary_at(105));
