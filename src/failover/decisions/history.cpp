@@ -217,7 +217,10 @@ AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &pr
                                        .time_us = accepted.promotion_us});
         }
     }
-    if (is_successor) {
+    // A switchover that goes back promotes the old primary again. The successor can never get that timeline.
+    const bool has_gone_back =
+        primary.id == accepted.writer && accepted.timeline != 0 && primary.timeline > accepted.timeline;
+    if (is_successor || has_gone_back) {
         next.successor = -1;
         next.successor_lsn = 0;
         next.gives_up_tail = false;

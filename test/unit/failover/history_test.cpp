@@ -127,6 +127,14 @@ TEST(only_a_promotion_by_pgbalancer_gives_up_a_tail) {
     assert_true(why_not_overwritten(by_hand, old, false).starts_with("no failover by pgbalancer"));
 }
 
+TEST(a_new_timeline_of_the_old_primary_ends_the_expected_promotion) {
+    AcceptedHistory expecting = kAccepted;
+    expecting.writer = 1;
+    expecting.successor = 0;
+    assert_int_equal(advance(expecting, a_primary(1, 2, 950)).successor, 0);
+    assert_int_equal(advance(expecting, a_primary(1, 3, 990, third_from(900))).successor, -1);
+}
+
 TEST(an_imposed_primary_starts_a_new_generation) {
     const AcceptedHistory imposed = advance(kAccepted, a_primary(1, 2, 600, kSecond));
     assert_true(imposed.lsn == 600 && imposed.generation == 1 && imposed.given_up.front().timeline == 0);
