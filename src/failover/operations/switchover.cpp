@@ -70,6 +70,9 @@ class Switchover {
         if (Status replayed = await_replay(); !replayed) {
             return replayed;
         }
+        if (Status follows = await_timeline(); !follows) {
+            return follows;
+        }
         if (!demotion_.leaves_primary_running()) {
             limit_senders_at_shutdown(op_, primary_);
         }
@@ -120,6 +123,21 @@ class Switchover {
         }
         terminated_reads_ = terminate_transactions(op_, successor_, reads);
         return await_written();
+    }
+
+    // Positions prove nothing on an older timeline: a replaced primary may send other WAL for the same positions.
+    Status await_timeline() {
+        const uint32_t timeline = op_.shared.accepted_history().timeline;
+        const auto follows = [&] {
+            NodeObservation seen;
+            const bool is_known = op_.shared.read_observation(successor_, seen) &&
+                                  (seen.timeline == 0 || seen.timeline_may_lag || seen.timeline >= timeline);
+            return is_known || receiver_state(op_, successor_, primary_).timeline >= timeline;
+        };
+        if (!op_.await([&] { return follows() || op_.reporter.must_stop(); }, kCatchUpTime, 10ms)) {
+            return make_error("{} has not reached the primary's timeline {}", op_.name(successor_), timeline);
+        }
+        return Ok{};
     }
 
     Status swap_roles() {

@@ -145,6 +145,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {9768, true},  // a switchover goes back after its supervisor was killed, and the successor returns promoted
         {10918, true}, // a reload changes the node numbers before the new primary is agreed
         {11305, true}, // the old primary returns during a promotion, and then the leader is lost
+        {12991, true}, // the successor of a switchover streams from a primary that was just replaced
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
     };
     for (unsigned seed = 1; seed <= 10; seed++) {
