@@ -371,8 +371,13 @@ void WatchdogClient::find_missing_nodes(bool adopts) {
         const auto found = std::ranges::find(cluster.nodes, number, &SavedNode::id);
         return found != cluster.nodes.end() && index_of(number) < 0 ? std::optional(*found) : std::nullopt;
     };
+    // Equal numbers mean different servers if the leader has this pgbalancer's primary under another number.
+    const int own = parts_.nodes.agreed_primary();
+    const auto is_replaced = [&](const SavedNode &node) {
+        return node.id != cluster.primary && index_of(node.id) == own;
+    };
     const bool is_other = adopts && parts_.config.backend_discovery.empty() &&
-                          parts_.nodes.id(parts_.nodes.agreed_primary()) != cluster.primary;
+                          (parts_.nodes.id(own) != cluster.primary || std::ranges::any_of(cluster.nodes, is_replaced));
     missing_primary_ = is_other || missing_primary_ ? if_missing(cluster.primary) : std::nullopt;
     const int promised = agreed_.state.operation.promised;
     missing_promised_ = if_missing(promised).value_or(SavedNode{.id = promised, .hostname = {}});
