@@ -200,6 +200,7 @@ NextCheck ClusterOperations::check_rejoin() {
     std::vector<StandbyView> standbys(nodes.size());
     NodeObservation primary_seen;
     const uint32_t timeline = shared_.read_observation(primary, primary_seen) ? primary_seen.timeline : 0;
+    const bool has_second_primary = std::ranges::count(nodes, NodeFault::second_primary, &NodeSnapshot::fault) != 0;
     for (size_t i = 0; i < nodes.size(); i++) {
         NodeObservation seen;
         const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
@@ -214,6 +215,8 @@ NextCheck ClusterOperations::check_rejoin() {
                            .timeline = seen.timeline,
                            .cascades = parts_.nodes.cascades(static_cast<int>(i)),
                            .is_disconnected = answers["disconnected"] == "true"};
+            // A failover that was given up may have pointed the standby at its successor.
+            standbys[i].is_disconnected |= has_second_primary && !standbys[i].cascades && seen.timeline <= timeline;
         }
     }
     rejoin_.forget(primary);

@@ -147,6 +147,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {11305, true}, // the old primary returns during a promotion, and then the leader is lost
         {12991, true}, // the successor of a switchover streams from a primary that was just replaced
         {14166, true}, // a follower lacks the new primary, and has its number for the old one
+        {14383, true}, // a standby still points at a successor after its promotion was given up
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
     };
     for (unsigned seed = 1; seed <= 10; seed++) {

@@ -134,10 +134,10 @@ TEST(only_a_promotion_by_pgbalancer_gives_up_a_tail) {
 
 TEST(a_new_timeline_of_the_old_primary_ends_the_expected_promotion) {
     AcceptedHistory expecting = kAccepted;
-    expecting.writer = 1;
-    expecting.successor = 0;
-    assert_int_equal(advance(expecting, a_primary(1, 2, 950)).successor, 0);
-    assert_int_equal(advance(expecting, a_primary(1, 3, 990, third_from(900))).successor, -1);
+    expecting.writer = NodeNumber{1};
+    expecting.successor = NodeNumber{0};
+    assert_true(advance(expecting, a_primary(1, 2, 950)).successor == NodeNumber{0});
+    assert_true(advance(expecting, a_primary(1, 3, 990, third_from(900))).successor == kNoNodeNumber);
 }
 
 TEST(an_imposed_primary_starts_a_new_generation) {
