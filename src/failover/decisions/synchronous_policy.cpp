@@ -5,7 +5,9 @@
 
 #include <algorithm>
 #include <fmt/format.h>
+#include <functional>
 #include <tuple>
+#include <utility>
 
 namespace pgbalancer {
 
