@@ -23,8 +23,8 @@ constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_che
 
 // Reads a pool's defaults once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::query_defaults(ServerConnection &server) {
-    if (!server.pool().wants_defaults() || !server.pool().routes_reads() || !may_query_catalog_on(server) ||
-        server.may_have_old_defaults() || server.settings()->find("default_transaction_isolation") != nullptr) {
+    if (!server.pool().routes_reads() || !may_query_catalog_on(server) || server.may_have_old_defaults() ||
+        server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
     server.pool().set_defaults_reader(server);

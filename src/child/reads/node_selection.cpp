@@ -150,14 +150,16 @@ StayReason stay_reason_of(const Session &session) {
 }
 
 RoutingNeed need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope) {
-    RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(),
-                                              scope, [&session] { return search_path_of(session); });
-    if (scope != LocalScope::none && need.why == RouteReason::session &&
-        LocalSettings::can_keep(session, statement->what(), text)) {
+    return session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(), scope,
+                                  [&session] { return search_path_of(session); });
+}
+
+// Lets a standby run a SET in a deferred transaction, if the SET can be repeated there.
+void allow_kept_setting(const Session &session, const Classification &what, std::string_view text, RoutingNeed &need) {
+    if (LocalSettings::can_keep(session, what, text)) {
         need.standby = need.sets_locally = need.sets_for_session = true;
         need.queries = false;
     }
-    return need;
 }
 
 bool is_plain_commit(const Classification &what) {
@@ -175,9 +177,13 @@ bool commits_setting(const Session &session, const RoutingNeed &earlier) {
 void merge_need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope,
                    RoutingNeed &need) {
     (void)effects_of(session, statement); // drops outdated catalog facts first
-    need.merge(scope != LocalScope::none && is_plain_commit(statement->what()) && !commits_setting(session, need)
-                   ? RoutingNeed{.sets_locally = true}
-                   : need_of(session, statement, text, need.sets_locally ? LocalScope::has_settings : scope));
+    RoutingNeed own = scope != LocalScope::none && is_plain_commit(statement->what()) && !commits_setting(session, need)
+                          ? RoutingNeed{.sets_locally = true}
+                          : need_of(session, statement, text, need.sets_locally ? LocalScope::has_settings : scope);
+    if (own.why == RouteReason::session && scope != LocalScope::none) {
+        allow_kept_setting(session, statement->what(), text, own);
+    }
+    need.merge(own);
 }
 
 void merge_need_of(Session &session, const PreparedStatement &statement, RoutingNeed &need) {
@@ -240,6 +246,8 @@ RoutingNeed need_of_query(Session &session, const StatementRef &statement, std::
     RoutingNeed need = need_of(session, statement, text, session.transaction.local_scope());
     if (need.sets_locally) {
         check_local_settings(need, statement->what(), text, {});
+    } else if (need.why == RouteReason::session && session.transaction.deferred()) {
+        allow_kept_setting(session, statement->what(), text, need);
     }
     if (!need.standby && session.transaction.deferred() && may_read_in_block(statement->what()) &&
         need.why != RouteReason::refused) {
