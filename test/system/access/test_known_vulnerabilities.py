@@ -61,7 +61,7 @@ def test_cached_statements_and_settings_leak_nothing_between_users(make_balancer
         assert sees("postgres") == ([("to app",), ("to other",)], [("of app",)], "postgres", "on", "postgres")
 
 
-@pytest.mark.parametrize("size", [10, 300_000])
+@pytest.mark.parametrize("size", [10, 300_000, 4_300_000])
 def test_the_rest_of_a_message_goes_to_the_same_server_connection(module_balancer, dbname, size):
     """CVE-2026-145683: pgbouncer released a server connection in the middle of a message, so the rest could reach another user."""
     balancer = module_balancer(num_init_children=1, max_pool=2)

@@ -115,7 +115,7 @@ def test_the_last_statement_of_each_protocol(balancer, raw, tmp_path):
     assert shown() == "SELECT ..."
     client.ask(frontend.bind("", "kept", [b"secret"]), frontend.execute(), frontend.sync())
     assert shown() == "SELECT $1::text, ?"
-    client.query("SELECT '" + "secret" * 50000 + "'")
+    client.query("SELECT '" + "secret" * 720_000 + "'")
     assert shown() is None
     client.ask(frontend.parse("", "BEGIN"), frontend.bind(), frontend.execute(), frontend.sync())
     assert session_of(balancer, "talker", "idle_in_transaction")["statement"].upper() == "BEGIN"  # as first cached

@@ -112,7 +112,7 @@ def test_no_value_is_shown_and_names_stay_text(make_balancer, raw, dbname):
         'ALTER ROLE nobody PASSWORD "secret"',
         "SET app.token TO secret",
         "SELECT 'O'secret', 'secret",
-        f"SELECT '{'secret' * 50000}'",
+        f"SELECT '{'secret' * 720_000}'",
         'SELECT 1 AS "\x1b[2J\n"',
     ):
         client.query(sql)

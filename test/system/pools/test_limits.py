@@ -263,7 +263,7 @@ def test_idle_transaction_timeout(module_balancer, dbname, first):
 HALF = {
     "batch": fe.extended("INSERT INTO kept VALUES (1)"),
     "after_a_parse": fe.parse("", "INSERT INTO kept VALUES (1)") + fe.bind("", "", [])[:7],
-    "query": fe.query("INSERT INTO kept VALUES (1) -- " + 400_000 * "x")[:200_000],
+    "query": fe.query("INSERT INTO kept VALUES (1) -- " + 4_400_000 * "x")[:200_000],
     "copy": fe.query("COPY kept FROM STDIN"),
     "copy_row": fe.query("COPY kept FROM STDIN") + fe.copy_data(b"1\n")[:6],
 }
