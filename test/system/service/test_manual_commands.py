@@ -36,6 +36,7 @@ NOT_RUN = {
     "Installing the chart": (1, "needs Kubernetes; test_helm_chart.py renders the chart with these options"),
     "The virtual address": (1, "the init script starts pgbalancer in this way"),
     "Synchronous mode": (1, "changes the servers' replication; test_synchronous_mode.py applies this block"),
+    "Sessions on a standby": (1, "names a site's own user and database; test_standby_sessions.py uses these parameters"),
     "Installing": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
     "Container": (1, "builds the image; test/packages/run-image runs it (make check-image)"),
     "From source": (1, "builds the project; make deb configures and installs it in the same way"),
