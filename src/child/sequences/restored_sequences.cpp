@@ -5,6 +5,7 @@
 // process remembers a value after a rollback, whereas ALTER SEQUENCE is undone. So if the session's role owns the
 // sequence, the query restarts it at the value, calls nextval() and rolls back. No other session sees the change. For
 // lastval() alone, a temporary sequence is enough.
+#include "child/session/look_ahead.h"
 #include "child/session/serving_worker.h"
 #include "sql/catalog_facts.h"
 #include "sql/statement_text.h"
@@ -210,34 +211,20 @@ SequenceAccess SessionSequences::restore(Session &session, SequenceReads asked, 
     return SequenceAccess::wait;
 }
 
-// Before a batch is sent, restores the sequence values that its `rest` needs. They cannot be restored in the middle of
-// a batch, and drivers send BEGIN and the first statement together. Returns false if the message must wait.
-bool SessionSequences::restore_for_batch(Session &session, SequenceAccess sequences, std::string_view rest) {
+// Before a batch is sent, restores the sequence values that its statements need. They cannot be restored in the middle
+// of a batch, and drivers send BEGIN and the first statement together. Returns false if the message must wait.
+bool SessionSequences::restore_for_batch(Session &session, SequenceAccess sequences, std::string_view batch) {
     if (sequences != SequenceAccess::ahead) {
         return sequences != SequenceAccess::wait;
     }
     SequenceReads asked = SequenceReads::nothing;
     std::string unsearched;
-    while (rest.size() >= kHeaderBytes) {
-        const MessageHeader header = read_header(rest.data());
-        if (check_frontend_header(header) != FrontendCheck::ok || header.type == 'S' || rest.size() < header.total()) {
-            break;
+    for_each_statement_ahead(session, batch, [&](const StatementAhead &next) {
+        if (next.statement) {
+            asked = std::max(asked, values_read_indirectly(session, next.statement, next.text, unsearched));
         }
-        FieldReader fields(rest.substr(kHeaderBytes, header.body()));
-        (void)fields.string(); // skip the statement name of a Parse, or the portal name of a Bind
-        const std::string_view second = fields.string();
-        if (header.type == 'P' && fields.ok()) {
-            const StatementRef statement = classify_for(session, second);
-            asked = std::max(asked, values_read_indirectly(session, statement, second, unsearched));
-        } else if (header.type == 'B' && fields.ok()) {
-            const ClientStatement *bound = session.statements.find(second);
-            if (bound != nullptr && bound->statement) {
-                asked = std::max(asked, values_read_indirectly(session, bound->statement->statement(),
-                                                               bound->statement->text(), unsearched));
-            }
-        }
-        rest.remove_prefix(header.total());
-    }
+        return true;
+    });
     return (asked == SequenceReads::nothing && unsearched.empty()) ||
            restore(session, asked, std::move(unsearched)) != SequenceAccess::wait;
 }

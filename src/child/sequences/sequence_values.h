@@ -44,7 +44,7 @@ class SessionSequences {
                    ? SequenceAccess::own
                    : access_values(session, effects, statement, text);
     }
-    bool restore_for_batch(Session &session, SequenceAccess sequences, std::string_view rest);
+    bool restore_for_batch(Session &session, SequenceAccess sequences, std::string_view batch);
     bool can_substitute(uint32_t effects) const { return (effects & kReadsSequenceState) != 0 && values_ != nullptr; }
     [[gnu::cold]] std::string substitute(const Session &session, const StatementRef &statement, std::string_view text,
                                          CallTime runs = CallTime::at_once) const;

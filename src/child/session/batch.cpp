@@ -393,7 +393,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     const SequenceAccess sequences = session.sequences.access(
         session, next.moves | kOpaque, statement ? statement->statement() : StatementRef(), text);
     if (sequences != SequenceAccess::own &&
-        !session.sequences.restore_for_batch(session, sequences, data.substr(message.size()))) {
+        !session.sequences.restore_for_batch(session, sequences, data)) {
         return false; // wait for sequence values, which later statements of the batch may read
     }
     open_deferred_transaction(session);
@@ -504,7 +504,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         session, next.moves | kOpaque, statement != nullptr ? statement->statement() : StatementRef(),
         statement != nullptr ? statement->text() : std::string_view());
     if (sequences != SequenceAccess::own &&
-        !session.sequences.restore_for_batch(session, sequences, data.substr(std::min(data.size(), header.total())))) {
+        !session.sequences.restore_for_batch(session, sequences, data)) {
         return 0; // wait for sequence values, as in on_parse()
     }
     open_deferred_transaction(session);
