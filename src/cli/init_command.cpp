@@ -398,6 +398,10 @@ std::vector<ConfigSection> InitCommand::sections() const {
     if (existing_.config.backends.empty() && manages_servers(existing_, cluster_.manager)) { // a new installation
         std::ranges::move(draft_failover(), std::back_inserter(sections));
     }
+    if (existing_.config.backends.empty()) {
+        sections.push_back({.comment = "Frequent INSERTs need no extra query until a client calls currval or lastval.",
+                            .settings = {{"sequence_pin", "auto"}}});
+    }
     if (options_.synchronous) {
         sections.push_back({.comment = "Commits wait for a standby, and only a standby with every commit is promoted.",
                             .settings = {{"synchronous_mode", "on"}}});

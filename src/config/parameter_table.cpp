@@ -106,6 +106,13 @@ constexpr EnumWord kSynchronousModes[] = {{"off", SynchronousMode::off},
                                           {"false", SynchronousMode::off},
                                           {"true", SynchronousMode::on}};
 
+// The synonyms are those of a boolean.
+constexpr EnumWord kSequencePins[] = {
+    {"on", SequencePin::on},     {"auto", SequencePin::automatic}, {"off", SequencePin::off}, {"true", SequencePin::on},
+    {"yes", SequencePin::on},    {"1", SequencePin::on},           {"t", SequencePin::on},    {"y", SequencePin::on},
+    {"false", SequencePin::off}, {"no", SequencePin::off},         {"0", SequencePin::off},   {"f", SequencePin::off},
+    {"n", SequencePin::off}};
+
 constexpr EnumWord kIoUringModes[] = {{"auto", IoUringMode::automatic}, {"off", IoUringMode::off}};
 
 constexpr EnumWord kDisableOnWrite[] = {{"off", DisableOnWrite::off},
@@ -675,10 +682,10 @@ constexpr Parameter kTable[] = {
      "Size of each client's buffer for unread notifications.",
      "Each worker also has a reserve buffer, 32 times this size. If both buffers are full, the client is disconnected. These limits "
      "apply only in transaction mode with share_listeners."},
-    {"sequence_pin", behaviour, BoolType{&Config::sequence_pin}, kReload,
-     "Lets a session keep its server connection after nextval, so that currval and lastval work in later transactions.",
-     "pgbalancer does this only for applications that call currval or lastval. Sessions with the same login settings, such as "
-     "application_name, count as one application. See DIFFERENCES.md."},
+    {"sequence_pin", behaviour, choice<&Config::sequence_pin>(kSequencePins), kReload,
+     "When pgbalancer saves a session's values for currval and lastval, before another session gets its server connection.",
+     "With on, it always does, which costs the server an extra query. With auto, it does not for frequent statements, until a client "
+     "of the database calls one of these functions. off means auto. pgbalancer init writes auto. See DIFFERENCES.md."},
     {"schema_change_wait", behaviour, milliseconds(&Config::schema_change_wait, 0ms, 60s), kReload,
      "Maximum time that DDL, such as ALTER TABLE, blocks other queries while waiting for its lock.",
      "After this time, pgbalancer rolls the DDL back, sends a NOTICE, and retries when the table is free. Sessions with a lock_timeout "

@@ -334,6 +334,7 @@ class PgBalancer(Proxy):
             max_client_conn=max_clients,
             log_min_messages="notice",
             health_check_period="2s",
+            sequence_pin="auto",  # as `pgbalancer init` writes
             **settings,
         )
         self.port = self._balancer.port

@@ -39,6 +39,7 @@ class Workload:
     connections: int = 16  # to all servers together
     standbys: int = 0
     behind_pgbouncer: bool = False  # the server is a pgbouncer in transaction mode
+    reconnects: bool = False  # each transaction has a new client connection
     cleanup: str = ""  # removes what a run has left, so that the next run finds the same tables
 
     @property
@@ -62,7 +63,7 @@ class Workload:
         """Writes the script into the directory; returns the arguments that make pgbench run it."""
         path = directory / f"{self.name}{'-pgbouncer' if pgbouncer else ''}.sql"
         path.write_text(self.script(pgbouncer))
-        return "-D", "is_new=1", "-f", str(path)
+        return "-D", "is_new=1", "-f", str(path), *(["-C"] if self.reconnects else [])
 
     def create(self, cluster: PostgresCluster, dbname: str) -> None:
         """Fills an empty database that app owns, and waits until the standbys have it."""
@@ -224,6 +225,7 @@ _OF_APP = [
     Workload("state-set", _ITEMS, ("BEGIN", "SET statement_timeout = 5000", _READ, "COMMIT")),
     Workload("state-set-config", _ITEMS, ("BEGIN", "SELECT set_config('app.tenant', ':client_id', false)", _READ, "COMMIT")),
     Workload("state-audit", _AUDIT, ("INSERT INTO visits VALUES (:id)",), cleanup="TRUNCATE visits, visits_audit"),
+    Workload("state-connect", _ITEMS, ("SET app.tenant = :client_id", _READ), reconnects=True),
     replace(SERIAL, name="state-behind-pgbouncer", behind_pgbouncer=True),
 ]
 WITH_STATE = _OF_APP + [replace(workload, name=f"{workload.name}-superuser", user="postgres") for workload in _OF_APP]

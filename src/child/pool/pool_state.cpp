@@ -45,7 +45,7 @@ void Pool::configure(const Config &config) {
     refuses_blocks_ = config.pool_mode_for(name_, user_) == PoolMode::statement;
     shares_state_ = config.session_state_for(name_, user_) == SessionState::share;
     shares_if_refused_ = config.lend_pinned_connections;
-    saves_sequences_ = config.sequence_pin;
+    saves_unasked_sequences_ = config.sequence_pin == SequencePin::on;
     counts_prepared_ = config.counts_prepared_statements;
     has_forced_user_ = entry != nullptr && entry->user == user_;
     rotates_hosts_ = entry == nullptr || entry->load_balance_hosts == HostOrder::round_robin;
@@ -145,6 +145,16 @@ void Pool::remember_reported(const ParameterSetRef &startup, const ParameterSetR
         reported_.erase(reported_.begin());
     }
     reported_.push_back({startup, reported});
+}
+
+void Pool::note_leftover_settings(const std::vector<std::string> &names) {
+    constexpr size_t kMaxNames = 64; // bounds the work for each request
+    mark_not_uniform();
+    for (const std::string &name : names) {
+        if (leftover_settings_.size() < kMaxNames && std::ranges::count(leftover_settings_, name) == 0) {
+            leftover_settings_.push_back(name);
+        }
+    }
 }
 
 void Pool::forget_reported_with(std::string_view startup_setting) {

@@ -187,7 +187,8 @@ class Pool {
     // Whether the server is itself a pooler, which runs each transaction on any of its server processes.
     bool is_behind_pooler() const { return is_behind_pooler_; }
     bool note_pooler() { return !std::exchange(is_behind_pooler_, true); } // returns true the first time
-    bool saves_sequences() const { return saves_sequences_ && !is_behind_pooler_ && !shares_state(); }
+    bool saves_sequences() const { return !is_behind_pooler_ && !shares_state(); }
+    bool saves_unasked_sequences() const { return saves_unasked_sequences_; } // sequence_pin = on
 
     // -- Shared memory; see shm/pool_layout.h.
     int row() const { return row_; }
@@ -209,6 +210,9 @@ class Pool {
     // startup settings, and no session needs a connection with startup settings.
     bool is_uniform() const { return is_uniform_; }
     void mark_not_uniform() { is_uniform_ = false; }
+    // The first custom settings that the pool's connections have had; see ../settings/leftover_settings.h.
+    const std::vector<std::string> &leftover_settings() const { return leftover_settings_; }
+    void note_leftover_settings(const std::vector<std::string> &names);
 
     // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
     // `unspecified` until the primary has answered.
@@ -297,7 +301,7 @@ class Pool {
     bool has_forced_user_ = false;
     bool shares_state_ = false;
     bool shares_if_refused_ = false;
-    bool saves_sequences_ = true;
+    bool saves_unasked_sequences_ = true;
     bool is_behind_pooler_ = false;
     Refusals refusals_;
     bool rotates_hosts_ = true;
@@ -314,6 +318,7 @@ class Pool {
     std::vector<std::string> default_schemas_;
     int64_t defaults_us_ = 0;
     bool is_uniform_ = true;
+    std::vector<std::string> leftover_settings_;
     bool has_idle_timeout_ = false;
     std::vector<Subpool> subpools_; // by node, and one more for node -1
     int sessions_ = 0;

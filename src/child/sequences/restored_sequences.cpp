@@ -229,10 +229,17 @@ bool SessionSequences::restore_for_batch(Session &session, SequenceAccess sequen
            restore(session, asked, std::move(unsearched)) != SequenceAccess::wait;
 }
 
-// Returns a hint for a currval() or lastval() error that arises because the value came from another server connection.
-std::string_view SessionSequences::hint_on(const ServerReport &report) const {
-    if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval") || !values_ ||
-        values_->saved.empty()) {
+// Returns a hint for a currval() or lastval() error that a direct connection might not give.
+std::string_view SessionSequences::on_error(Session &session, const ServerReport &report) {
+    if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval")) {
+        return {};
+    }
+    note_asking(session); // the call may have been hidden in dynamic SQL
+    if (std::exchange(was_unguarded_, false)) {
+        return "pgbalancer has not kept the value, because no client of this database had called currval() or "
+               "lastval(). It keeps such values from now on. See sequence_pin.";
+    }
+    if (!values_ || values_->saved.empty()) {
         return {};
     }
     return "Call nextval() in the same transaction. Inside a function, view or default, currval() from an earlier "

@@ -243,7 +243,7 @@ bool SequenceSaver::is_fetching(const Session &waiter) const {
 bool SequenceSaver::finish_fetch(ServerConnection &server) {
     server.inspection().sequences_wanted = false;
     const Session *owner = owner_of(server);
-    if (owner == nullptr || !owner->sequences.has_unsaved(*owner)) { // the owner waits even if sequence_pin has changed
+    if (owner == nullptr || !owner->sequences.has_unsaved(*owner)) { // the owner waits, whatever need_saving() says
         return false;
     }
     read(server, *owner, owner->sequences.values()->from);

@@ -1,5 +1,6 @@
 #include "child/sequences/sequence_values.h"
 
+#include "child/session/look_ahead.h"
 #include "child/session/serving_worker.h"
 #include "sql/catalog_facts.h"
 #include "sql/statement_text.h"
@@ -14,6 +15,42 @@ namespace {
 
 constexpr size_t kMaxUnproven = 32;
 constexpr int64_t kSequenceKeptMs = 1000;
+constexpr uint16_t kTrialRuns = 1000;
+constexpr uint16_t kTrialRunsWithCache = 32; // each may waste a whole cache
+
+// Whether the session's statements get a connection without other sessions' values, and their own values are saved.
+// A pool that cannot save them treats all statements alike too.
+bool is_guarded(const Session &session) {
+    const Database &database = session.database();
+    return (session.pool()->saves_unasked_sequences() && !database.facts.snapshot().caches_sequence_values) ||
+           database.asks_for_sequences() || session.pins() != kNotPinned || !session.pool()->saves_sequences();
+}
+
+bool is_on_trial(const Session &session, const CachedStatement &statement) {
+    const bool has_cache = session.database().facts.snapshot().caches_sequence_values;
+    return statement.trial_runs < (has_cache ? kTrialRunsWithCache : kTrialRuns);
+}
+
+// Whether the statement is guarded even if its session is not: it may read sequence values, or is on trial.
+bool needs_guard(const Session &session, const StatementRef &statement) {
+    const uint32_t effects = statement ? statement->effects(session.database().facts) : kOpaque;
+    return (effects & (kOpaque | kReadsSequenceState)) != 0 ||
+           ((effects & kMovesSequences) != 0 && is_on_trial(session, *statement));
+}
+
+// The same for a request. A batch's first message decides for all statements, which must therefore have arrived.
+bool request_needs_guard(Session &session, const StatementRef &statement, std::string_view batch) {
+    if (batch.empty() || session.server()->open_batch()) {
+        return needs_guard(session, statement);
+    }
+    return !for_each_statement_ahead(session, batch,
+                                     [&session](const auto &next) { return !needs_guard(session, next.statement); });
+}
+
+// Whether the session's connection may have sequence values of another session, or outdated ones of this session.
+bool has_foreign_values(const Session &session) {
+    return session.server()->sequence_state().any() && !session.server()->has_sequences_of(session);
+}
 
 // Returns the sources of the first statement in `text` whose sources have not been looked up in the catalog yet.
 std::string unsearched_sources(Session &session, const StatementRef &statement, std::string_view text) {
@@ -110,15 +147,36 @@ SessionSequenceValues &SessionSequences::make_values() {
 // Whether the waiting statement calls currval() or lastval(), or a later statement is likely to.
 bool SessionSequences::will_be_read(const Session &session) const { return reading_ || may_read_sequences(session); }
 
+void SessionSequences::note_asking(Session &session) { session.database().version.asks_for_sequences.store(true); }
+
+// Gives up all values of the session, because it advances a sequence where its values cannot be told from others.
+void SessionSequences::abandon(Session &session) {
+    if (values_) {
+        values_.reset();
+        session.worker.sequences().disown(session);
+        session.sequence_draws++; // outdates a saving that is under way
+    }
+    session.this_lease.used_sequence = false;
+    session.server()->sequence_state().disown();
+}
+
 // Makes the server connection's sequence values right for this session. Another session's values are discarded, so they
 // stay hidden, and the server answers as it would in a session that never used the sequence.
 SequenceAccess SessionSequences::access_values(Session &session, uint32_t effects, const StatementRef &statement,
-                                               std::string_view text) {
+                                               std::string_view text, std::string_view batch) {
     Lease &lease = session.this_lease;
-    if (session.pool()->shares_state()) {
+    const bool asks = (effects & kReadsSequenceState) != 0;
+    if (session.pool()->shares_state() || (!asks && !values_ && !session.server()->sequence_state().any())) {
         return SequenceAccess::own;
     }
-    const bool asks = (effects & kReadsSequenceState) != 0;
+    if (asks) {
+        note_asking(session);
+    } else if (!is_guarded(session) && !request_needs_guard(session, statement, batch)) {
+        return SequenceAccess::own;
+    }
+    if (lease.used_sequence && session.pool()->saves_sequences() && has_foreign_values(session)) {
+        abandon(session); // the other values could not be discarded in time
+    }
     if (asks && !lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
         session.database().sequence_readers.note_reader(session.settings.at_start());
         session.database().note_sequence_reads(statement ? sequence_reads_in(text) : SequenceReads::any);
@@ -233,6 +291,16 @@ void SessionSequences::note_use(Session &session, const StatementRef &statement,
     if ((effects & kMayMoveSequences) == 0 || session.pool()->shares_state()) {
         return;
     }
+    const bool guarded = is_guarded(session);
+    const bool on_trial = !guarded && is_on_trial(session, *statement);
+    statement->trial_runs += on_trial ? 1 : 0;
+    was_unguarded_ = !guarded && (was_unguarded_ || !on_trial);
+    const bool has_values_elsewhere =
+        has_unsaved(session) && !session.this_lease.used_sequence && !session.server()->has_sequences_of(session);
+    if (!guarded && (has_foreign_values(session) || has_values_elsewhere)) {
+        abandon(session);
+        return;
+    }
     const std::string sources = sources_in(session, what, effects, text);
     const bool hidden =
         sources.empty() || uses_unnamed_sequences(session, what) || !statement->is_known(session.database().facts);
@@ -244,6 +312,7 @@ void SessionSequences::note_use(Session &session, const StatementRef &statement,
     }
     SessionSequenceValues &used = make_values();
     used.hidden = !add_sources(used.from, sources) || hidden || used.hidden;
+    used.on_trial = used.on_trial || on_trial;
     session.this_lease.used_sequence = true;
 }
 
@@ -269,7 +338,8 @@ void SessionSequences::on_discarded(Session &session) {
 
 // Whether the values on the session's last server connection must be read before they are discarded.
 bool SessionSequences::need_saving(const Session &session) const {
-    return session.pool()->saves_sequences() && has_unsaved(session);
+    return session.pool()->saves_sequences() && has_unsaved(session) &&
+           (values_->hidden || values_->on_trial || is_guarded(session));
 }
 
 bool SessionSequences::has_unsaved(const Session &session) const {
@@ -282,6 +352,7 @@ void SessionSequences::on_saved(Session &session, SequenceValueSet values) {
     values_->from.clear();
     values_->hidden = false;
     values_->earlier = false;
+    values_->on_trial = false;
     session.this_lease.used_sequence = false;
     if (!session.end_wait(Wait::sequences)) {
         return;

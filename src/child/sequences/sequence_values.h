@@ -3,6 +3,11 @@
 // Before another session gets the connection, the session receives its sequence values from the pool.
 // These saved values replace its later calls of currval() and lastval(). A statement's "sources" are the tables and
 // functions through which it may advance a sequence (../state/sequences.h).
+//
+// Saving costs a query, and its DISCARD SEQUENCES wastes the numbers that a sequence has cached. So a database is
+// *guarded* in this way only if a client or an object has asked for a value, or if sequence_pin is on and no sequence
+// has a cache. Elsewhere, each statement is *on trial* for its first runs, which are guarded too. Later runs leave
+// their values on the connection, among those of other sessions. A call that could see such values discards them first.
 #pragma once
 
 #include "child/protocol/wire.h"
@@ -37,12 +42,18 @@ class SessionSequences {
     const SessionSequenceValues *values() const { return values_.get(); }
 
     // -- Before a statement with these effects is sent. `statement` is null if the text is not known.
-    void note_reading(uint32_t effects) { reading_ = (effects & kReadsSequenceState) != 0; }
+    void note_reading(Session &session, uint32_t effects) {
+        reading_ = (effects & kReadsSequenceState) != 0;
+        if (reading_) {
+            note_asking(session);
+        }
+    }
+    // `batch` begins with the statement's Parse or Bind, if that may be the first message of a batch.
     SequenceAccess access(Session &session, uint32_t effects, const StatementRef &statement = {},
-                          std::string_view text = {}) {
+                          std::string_view text = {}, std::string_view batch = {}) {
         return (effects & (kReadsSequenceState | kMayMoveSequences)) == 0
                    ? SequenceAccess::own
-                   : access_values(session, effects, statement, text);
+                   : access_values(session, effects, statement, text, batch);
     }
     bool restore_for_batch(Session &session, SequenceAccess sequences, std::string_view batch);
     bool can_substitute(uint32_t effects) const { return (effects & kReadsSequenceState) != 0 && values_ != nullptr; }
@@ -53,7 +64,7 @@ class SessionSequences {
     void note_hidden_use(Session &session);
 
     // -- When the server has answered.
-    std::string_view hint_on(const ServerReport &report) const;
+    std::string_view on_error(Session &session, const ServerReport &report); // returns a hint
     void on_discarded(Session &session);
     uint32_t forget_transient(Session &session, uint32_t effects);
     void end_transaction(Session &session);
@@ -71,14 +82,17 @@ class SessionSequences {
   private:
     SessionSequenceValues &make_values();
     SequenceAccess access_values(Session &session, uint32_t effects, const StatementRef &statement,
-                                 std::string_view text);
+                                 std::string_view text, std::string_view batch);
+    [[gnu::cold]] static void note_asking(Session &session);
+    void abandon(Session &session);
     SequenceAccess refresh(Session &session, bool asks, const StatementRef &statement, std::string_view text);
     SequenceAccess restore(Session &session, SequenceReads asked, std::string unsearched);
     SequenceValueSet still_valid(const Session &session) const;
     void note_use(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
 
     std::unique_ptr<SessionSequenceValues> values_;
-    bool reading_ = false; // the current statement calls currval() or lastval()
+    bool reading_ = false;       // the current statement calls currval() or lastval()
+    bool was_unguarded_ = false; // a statement may have advanced a sequence whose value was not to be saved
 };
 
 // Adds kPinSequence for an opaque statement, because hidden code may read or advance a sequence.

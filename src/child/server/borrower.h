@@ -10,6 +10,8 @@
 #include "child/state/prepared_statement.h"
 #include "child/state/probe.h"
 
+#include <span>
+
 namespace pgbalancer {
 
 class Pool;
@@ -93,6 +95,8 @@ class Borrower : public Endpoint {
     virtual size_t buffered_bytes() const = 0;
     virtual bool will_read_sequences() const = 0;
     virtual const ParameterSetRef &required_startup() const = 0; // of a connection; empty if any will do
+    // The custom settings that may stay visible on the connection as empty strings, although the session lacks them.
+    virtual std::span<const std::string> harmless_leftovers() const = 0;
     virtual void on_lease(ServerConnection &server) = 0;
     // No server connection can be opened. `report_body` is an ErrorResponse body from the server or from pgbalancer.
     virtual void on_lease_failed(std::string_view report_body) = 0;

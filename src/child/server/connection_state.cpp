@@ -53,7 +53,7 @@ bool ConnectionSettings::fits(const Needs &needs) const {
            !(has_temp_schema_ && (needs.no_temp_schema || temp_buffers(now_) != temp_buffers(needs.now))) &&
            std::ranges::all_of(custom_, [&](const auto &name) {
                return needs.now->find(name) != nullptr ||
-                      (needs.accepts_empty_custom &&
+                      ((needs.accepts_empty_custom || std::ranges::count(needs.harmless_leftovers, name) != 0) &&
                        std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) == login_settings_.end());
            });
 }

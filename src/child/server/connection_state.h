@@ -25,9 +25,9 @@ namespace pgbalancer {
 // ConnectionSettings holds the settings of one server connection, and decides which sessions it can serve.
 //
 // A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
-// has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
-// startup settings, and a session that needs such a connection gets no other.
-// A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
+// has not set it must not see it (../settings/leftover_settings.h). A connection that logged in with startup settings
+// serves only sessions with the same startup settings, and a session that needs such a connection gets no other. A
+// server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
 // temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
 // A process that has used a temporary table cannot change temp_buffers any more.
 class ConnectionSettings {
@@ -41,6 +41,7 @@ class ConnectionSettings {
     // Both functions return true if they record a new setting that makes this connection differ from others.
     bool set(ParameterSetRef settings);
     bool note_custom(const std::string &name);
+    const std::vector<std::string> &custom() const { return custom_; } // the names that were ever set
     void note_temp_schema() { has_temp_schema_ = true; }
     bool has_temp_schema() const { return has_temp_schema_; }
     // Whether the connection fits every session that requires no startup settings.
@@ -73,6 +74,7 @@ class ConnectionSettings {
         const ParameterSetRef &now;
         bool no_temp_schema;               // the connection must not have a temporary schema yet
         bool accepts_empty_custom = false; // another session's custom setting may stay visible as an empty string
+        std::span<const std::string> harmless_leftovers = {}; // the same, for these settings only
     };
     bool fits(const Needs &needs) const;
 

@@ -657,7 +657,9 @@ bool ServerConnection::fits(const Borrower &session) const {
          .at_start = session.client_settings.at_start(),
          .now = session.client_settings.now(),
          .no_temp_schema = settings_.has_temp_schema() && session.client_settings.searches_temp_schema(),
-         .accepts_empty_custom = pool_.shares_state() || keeps_locks() || is_in_pgbouncer_session_mode()});
+         .accepts_empty_custom = pool_.shares_state() || keeps_locks() || is_in_pgbouncer_session_mode(),
+         .harmless_leftovers =
+             settings_.custom().empty() ? std::span<const std::string>() : session.harmless_leftovers()});
 }
 
 bool ServerConnection::is_connected(SessionId id) const {
@@ -701,13 +703,13 @@ void ServerConnection::publish_session() {
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
     if (settings_.set(std::move(settings))) {
-        pool_.mark_not_uniform();
+        pool_.note_leftover_settings(settings_.custom());
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
     if (settings_.note_custom(name)) {
-        pool_.mark_not_uniform();
+        pool_.note_leftover_settings(settings_.custom());
     }
 }
 

@@ -65,7 +65,7 @@ struct BindMessage {
 StatementNeeds needs_of(Session &session, const PreparedStatement &statement, std::string_view data, size_t end) {
     const StatementRef &what = statement.statement();
     const uint32_t effects = effects_of(session, what);
-    session.sequences.note_reading(effects);
+    session.sequences.note_reading(session, effects);
     return {.effects = effects,
             .moves = with_hidden_sequence_use(what, effects),
             .reset = (effects & (kResets | kResetsInside)) == 0
@@ -391,9 +391,8 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         return true;
     }
     const SequenceAccess sequences = session.sequences.access(
-        session, next.moves | kOpaque, statement ? statement->statement() : StatementRef(), text);
-    if (sequences != SequenceAccess::own &&
-        !session.sequences.restore_for_batch(session, sequences, data)) {
+        session, next.moves | kOpaque, statement ? statement->statement() : StatementRef(), text, data);
+    if (sequences != SequenceAccess::own && !session.sequences.restore_for_batch(session, sequences, data)) {
         return false; // wait for sequence values, which later statements of the batch may read
     }
     open_deferred_transaction(session);
@@ -502,9 +501,8 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     }
     const SequenceAccess sequences = session.sequences.access(
         session, next.moves | kOpaque, statement != nullptr ? statement->statement() : StatementRef(),
-        statement != nullptr ? statement->text() : std::string_view());
-    if (sequences != SequenceAccess::own &&
-        !session.sequences.restore_for_batch(session, sequences, data)) {
+        statement != nullptr ? statement->text() : std::string_view(), data);
+    if (sequences != SequenceAccess::own && !session.sequences.restore_for_batch(session, sequences, data)) {
         return 0; // wait for sequence values, as in on_parse()
     }
     open_deferred_transaction(session);

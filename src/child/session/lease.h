@@ -325,9 +325,10 @@ struct PendingWork {
     ParameterSetRef reported_before; // what the client was told before this transaction; see note_reported_change()
     bool may_hide_setting = false;   // a change was reported after a statement that may run unreadable code
     ProbeParts probe_parts;
-    bool is_released = false;            // the session gives up the connection, whatever has pinned it
-    bool keeps_channels = false;         // they cannot move to the listeners' shared connection
-    int64_t listener_idle_ms = 0;        // when a listener's last transaction ended
+    std::vector<std::string> harmless_leftovers; // see ../settings/leftover_settings.h
+    bool is_released = false;                    // the session gives up the connection, whatever has pinned it
+    bool keeps_channels = false;                 // they cannot move to the listeners' shared connection
+    int64_t listener_idle_ms = 0;                // when a listener's last transaction ended
     int64_t listener_turn_ends_ms = 0;   // until then, a busy listener keeps the connection although others wait
     std::string held_notifications;      // arrived during a listener's move, and follow the COPY TO that now runs
     std::set<uint64_t> altered_defaults; // SharedState::name_key() of roles and databases with changed defaults

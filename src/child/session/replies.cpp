@@ -90,7 +90,7 @@ std::string_view Session::on_error(const ServerReport &report, std::string_view 
         // "invalid role OID": the role was dropped, and perhaps created again. Pooled connections have the old OID.
         worker.shared().renew(Renewal::role, SharedState::name_key(pool_->user()));
     }
-    return sequences.hint_on(report);
+    return sequences.on_error(*this, report);
 }
 
 bool Session::buffers_notifications() const {

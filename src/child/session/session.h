@@ -165,7 +165,7 @@ class Session final : public Portable, public Borrower {
 
     // -- The lease.
     bool lease(std::string_view data);
-    bool request_server();
+    bool request_server(std::string_view data = {});
     void repeat_server_request(bool keeps_time);
     // Sets those pins that are not among unpinned().
     void set_pins(uint16_t pins);
@@ -196,6 +196,7 @@ class Session final : public Portable, public Borrower {
     bool is_kept_waiting() const override { return waits_with<&WaitRules::limit, WaitRules::Limit::pool>(); }
     int wanted_node() const override;
     size_t buffered_bytes() const override { return buffer.size(); }
+    std::span<const std::string> harmless_leftovers() const override;
     bool will_read_sequences() const override { return sequences.will_be_read(*this); }
     const ParameterSetRef &required_startup() const override;
     void on_lease(ServerConnection &server) override;

@@ -5,6 +5,7 @@
 #include "child/session/statement.h"
 
 #include "child/session/serving_worker.h"
+#include "child/settings/leftover_settings.h"
 #include "child/show/pooler_commands.h"
 #include "shm/shared_state.h"
 
@@ -259,7 +260,7 @@ bool Session::on_query(std::string_view message) {
 [[gnu::always_inline]] inline Step Session::run_on_server(const StatementRef &statement, std::string_view text,
                                                           std::string_view message) {
     const uint32_t effects = effects_of(*this, statement);
-    sequences.note_reading(effects);
+    sequences.note_reading(*this, effects);
     if ((effects & (kNamesPrepared | kAboutClients | kResets | kResetsInside)) != 0) {
         if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
             return step;
@@ -331,7 +332,7 @@ inline bool Session::choose_node(const StatementRef &statement, std::string_view
 // Leases a connection to the chosen node, unless the session has one. Keeps a copy of a request that may have to run
 // again elsewhere. `data` begins with the request. Returns false if the request must wait.
 bool Session::lease(std::string_view data) {
-    if (server_ == nullptr && !request_server()) {
+    if (server_ == nullptr && !request_server(data)) {
         return false;
     }
     if (transaction.is_resent() && !confirm_resend(*this)) [[unlikely]] {
@@ -354,12 +355,16 @@ bool Session::lease(std::string_view data) {
 }
 
 // Asks the pool for a connection to wanted_node(). Returns false if the session waits in the queue or for its settings.
-bool Session::request_server() {
+// `data` begins with the request, if that is known.
+bool Session::request_server(std::string_view data) {
     if (!std::exchange(repeats_request_, false)) {
         waiting_since_ms_ = worker.turn_ms();
     }
     if (pool_->is_for_standbys() && !place_standby_session(*this)) [[unlikely]] {
         return false;
+    }
+    if (!pool_->leftover_settings().empty()) [[unlikely]] {
+        find_harmless_leftovers(*this, data);
     }
     ServerConnection *server = worker.pools().lease(*this, wanted_node());
     if (server == nullptr) {
@@ -368,6 +373,13 @@ bool Session::request_server() {
     }
     attach(*server);
     return buffer.can_proceed();
+}
+
+std::span<const std::string> Session::harmless_leftovers() const {
+    if (phase_ == Phase::login && pins_ == kNotPinned) {
+        return pool_->leftover_settings(); // a login runs no statement of the client
+    }
+    return this_lease.pending ? this_lease.pending->harmless_leftovers : std::span<const std::string>();
 }
 
 inline void Session::count_wait() {
@@ -401,6 +413,9 @@ void Session::attach(ServerConnection &server) {
     this_lease.seen_definitions = database().seen_definitions();
     bump(worker.counters().active_connections);
     worker.topology().lease_begins(server.node());
+    if (this_lease.pending && has_leased_leftovers(*this)) [[unlikely]] {
+        this_lease.barrier = true; // a pipelined request may need another connection
+    }
     if (!is_replication()) {
         replay_settings(*this);
     }

@@ -37,6 +37,12 @@ class LocalSettings {
     // Whether end() can commit. If a local value may hide a session's new value, only a server can report the latter.
     bool can_commit() const { return !sets_for_session() || !has(Kind::local_setting); }
 
+    template <class Visit> void for_each_kept(Visit visit) const {
+        for (const Statement &kept : kept_) {
+            visit(kept.statement);
+        }
+    }
+
     // Call one of these for each statement of a read, after note_effects(). `types` and `values` are the ends of the
     // statement's Parse and Bind.
     void note_query(Session &session, const StatementRef &statement, std::string_view text);

@@ -102,9 +102,10 @@ void remove_source(std::string &sources, SourceKind kind, std::string_view name)
 
 // What a session knows about its sequence values. `saved` holds the values that were read from servers.
 struct SessionSequenceValues {
-    std::string from;     // the sources of the statements that used sequences since `saved` was updated
-    bool hidden = false;  // those statements may have used sequences that `from` does not lead to
-    bool earlier = false; // some of the unread values date from before the open transaction
+    std::string from;      // the sources of the statements that used sequences since `saved` was updated
+    bool hidden = false;   // those statements may have used sequences that `from` does not lead to
+    bool earlier = false;  // some of the unread values date from before the open transaction
+    bool on_trial = false; // one of those statements was on trial; see ../sequences/sequence_values.h
     SequenceValueSet saved;
 
     bool has_unsaved() const { return hidden || !from.empty(); }

@@ -78,6 +78,7 @@ enum class LoadBalancePolicy : uint8_t { random, least_connections };
 enum class ReadYourWrites : uint8_t { off, session, table, global, strict };
 // The server that a session uses. With `primary`, single reads can still run on standbys.
 enum class SessionTarget : uint8_t { primary, standby, prefer_standby };
+enum class SequencePin : uint8_t { on, automatic, off }; // `off` acts like `automatic`
 enum class SynchronousMode : uint8_t { off, on, strict };
 // One entry of a redirect preference list.
 struct RedirectEntry {
@@ -444,7 +445,7 @@ struct Config {
 
     // Behaviour
     bool lazy_begin = true;
-    bool sequence_pin = true;
+    SequencePin sequence_pin = SequencePin::on;
     bool share_listeners = true;
     uint64_t listener_buffer_size = 4 << 20; // bytes
     // The length of a first attempt to get a strong lock; 0 = no attempts.

@@ -109,7 +109,8 @@ struct CatalogVersionShm {
     std::atomic<int64_t> next_read_ms;     // no catalog query that can wait is sent before this time
     std::atomic<int64_t> read_cost_ms;     // the server's time for the last catalog query
 
-    std::atomic<int64_t> sequence_reads; // the widest SequenceReads of a client, for a value of an earlier transaction
+    std::atomic<int64_t> sequence_reads;  // the widest SequenceReads of a client, for a value of an earlier transaction
+    std::atomic<bool> asks_for_sequences; // a client has called currval() or lastval(), in any transaction
 
     // Notes that anything in the catalog may have changed.
     void note_unknown_change(int64_t now_us) {

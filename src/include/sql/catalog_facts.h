@@ -108,7 +108,8 @@ struct CatalogUse {
     uint32_t cause = 0;   // index in CatalogSnapshot::causes: what causes kOpaque or kPinSession, else kRunsCode
     TableSet read;
     TableSet changed;
-    bool is_shared = false; // stands for the objects of one name in several schemas
+    bool may_show_setting = false; // may read a custom setting
+    bool is_shared = false;        // stands for the objects of one name in several schemas
 };
 
 // How the texts of some functions use sequences. The search for sequences (child/state/sequences.h) starts from this.
@@ -177,6 +178,7 @@ struct CatalogSnapshot {
     std::string digest;                       // the answer to catalog_digest_query() at that time
     size_t rows = 0;                          // number of rows that the catalog query returned
     bool reads_sequence_values = false;
+    bool caches_sequence_values = false;  // some sequence has a CACHE above 1
     bool reaches_other_databases = false; // by a foreign table or dblink
     bool rules = false;                   // some relation has a rule other than the rule that defines a view
     bool deferrable_triggers = false;     // so a COMMIT may run a user's function
@@ -291,6 +293,8 @@ class CatalogFacts {
     // Returns a volatile or opaque function that nearly every statement may reach, or "" if there is none. A cast, an
     // operator class or an operator with a builtin's name calls such a function for builtin types.
     std::string_view implicit_function() const;
+    // Whether a function, view, policy or default of the statement may read a custom setting.
+    bool may_show_setting(const Classification &what) const;
     // Whether an operator, a cast or a domain in the statement may advance a sequence.
     bool may_advance_sequence_implicitly(const Classification &what) const {
         return loaded() && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;

@@ -53,6 +53,7 @@ class CachedStatement {
         uint16_t left = 0;
     };
     RowLimitPause row_limit_pause;
+    uint16_t trial_runs = 0; // how often it has run on trial (child/sequences/sequence_values.h)
 
     CachedStatement(const CachedStatement &) = delete;
     CachedStatement &operator=(const CachedStatement &) = delete;

@@ -371,7 +371,7 @@ uint64_t total_of(const AdviceFacts &facts, Occurrence kind, std::string_view na
 void advise_sequences(const AdviceFacts &facts, std::vector<Advice> &all) {
     const uint64_t savings = total_of(facts, Occurrence::sequence_saving);
     const uint64_t calls = total_of(facts, Occurrence::on_primary) + total_of(facts, Occurrence::on_standby);
-    if (!facts.config.sequence_pin || facts.reads_sequence_values || savings < kLeastCount ||
+    if (facts.config.sequence_pin != SequencePin::on || facts.reads_sequence_values || savings < kLeastCount ||
         percent_of(savings, calls) < kLeastPercentForCommand) {
         return;
     }
@@ -379,14 +379,12 @@ void advise_sequences(const AdviceFacts &facts, std::vector<Advice> &all) {
         {.topic = "sequence_pin",
          .gain = savings,
          .finding = fmt::format("An extra query saved sequence values after {} of {} statements, but no client has "
-                                "asked for a value of an earlier transaction.",
+                                "called currval or lastval.",
                                 savings, calls),
-         .change =
-             "If clients call currval and lastval only in the transaction of their nextval, turn sequence_pin off.",
-         .effect = "These extra queries end.",
-         .risk = "In all databases, any other call of currval or lastval can then fail, or return another session's "
-                 "value."});
-    advise_setting(all.back(), facts.config, "sequence_pin", "off");
+         .change = "Set sequence_pin to auto.",
+         .effect = "These extra queries end for frequent statements.",
+         .risk = "If a client does call currval or lastval after such a statement, the first calls can fail."});
+    advise_setting(all.back(), facts.config, "sequence_pin", "auto");
 }
 
 void advise_feedback(const AdviceFacts &facts, std::vector<Advice> &all) {

@@ -497,6 +497,24 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
     return effects;
 }
 
+bool CatalogFacts::may_show_setting(const Classification &what) const {
+    if (!what.computes && what.relations.empty() && what.functions.empty() && what.builtins.empty() &&
+        what.types.empty()) {
+        return false;
+    }
+    if (!knows(what)) {
+        return true;
+    }
+    const std::vector<const CatalogUse *> uses = uses_of_query(what);
+    const auto shows_when_written = [this](const std::string &name) {
+        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
+        return writing == nullptr || writing->may_show_setting;
+    };
+    return snapshot_.uses[snapshot_.unnamed].may_show_setting ||
+           std::ranges::any_of(uses, &CatalogUse::may_show_setting) ||
+           std::ranges::any_of(what.written, shows_when_written);
+}
+
 // -- Tables.
 
 void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTables &tables) const {

@@ -3,6 +3,7 @@
 #include "common/text.h"
 #include "sql/classifier.h"
 #include "sql/ddl_change.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
 #include <deque>
@@ -219,6 +220,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         snapshot_.deferrable_triggers = true;
     } else if (row.kind == "restricted") {
         snapshot_.restricts_set_config = true;
+    } else if (row.kind == "cached") {
+        snapshot_.caches_sequence_values = true;
     }
 }
 
@@ -290,6 +293,10 @@ void CatalogGraph::classify_last_function() {
     }
     CatalogUse &use = snapshot_.uses[function_->vertex];
     use.effects |= verdict.effects;
+    const bool is_unread = traits.compiled ? !traits.has_known_extension() && !traits.support
+                                           : !traits.system && verdict.body.uses_unnamed_tables;
+    use.may_show_setting |=
+        is_unread || mentions(function_->text, "current_setting") || mentions(function_->text, "show");
     snapshot_.reads_sequence_values |= (verdict.effects & kReadsSequenceState) != 0;
     if (verdict.reads_unknown_tables) {
         use.read.add_unknown();
@@ -333,6 +340,7 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     const bool is_shown = (roles_[vertex] & kReads) != 0 || row.object.starts_with('f');
     const uint32_t effects = builtin_function_effects(row.name).value_or(kNoEffect);
     CatalogUse &use = snapshot_.uses[vertex];
+    use.may_show_setting |= (effects & kShowsSetting) != 0;
     if ((effects & (kOpaque | kPinAdvisoryLock | kPinSession)) != 0) {
         add_effects(vertex, kOpaque, std::string(row.name));
     } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
@@ -531,6 +539,7 @@ void CatalogGraph::propagate() {
                 user.cause = used.cause;
             }
             user.effects |= effects;
+            grows |= used.may_show_setting && !std::exchange(user.may_show_setting, true);
             // A type's casts and operators take no unknown tables from harmless functions. Otherwise one stable
             // function of an extension would add unknown tables to every table that uses the extension's type.
             const bool only_known =

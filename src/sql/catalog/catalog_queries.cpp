@@ -28,6 +28,7 @@
 //                                                       can name any other object, as a regclass column does
 //   rules      (the database has a rule that is not a view's own)
 //   deferred   (the database has a user's trigger that can be deferred)
+//   cached     (a sequence has a CACHE above 1)
 //   restricted (PUBLIC may not call set_config())
 //
 // Schema, name and text are sent as escaped bytes in the database's encoding, because the connection may have a
@@ -252,6 +253,8 @@ found(kind, object, detail, schema, name, text) AS (
   SELECT 'rules', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_rewrite WHERE ev_type <> '1' AND oid >= 16384)
   UNION ALL
   SELECT 'deferred', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)
+  UNION ALL
+  SELECT 'cached', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_sequence WHERE seqcache > 1)
   UNION ALL
   SELECT 'restricted', '', '', 0, '', '' WHERE NOT has_function_privilege('public', 2078::oid, 'execute')
   UNION ALL

@@ -15,7 +15,7 @@ template <class Archive, class Snapshot> void for_each_member(Archive &archive, 
             s.sequence_links, s.sequence_uses, s.named_uses, s.table_names, s.custom_settings, s.reset_settings,
             s.causes, s.reads_sequence_values, s.rules, s.deferrable_triggers, s.unnamed, s.defaults, s.event_triggers,
             s.login_trigger, s.login_triggers, s.row_writes, s.key_columns, s.reaches_other_databases,
-            s.stable_candidates, s.unreadable_functions, s.restricts_set_config);
+            s.stable_candidates, s.unreadable_functions, s.restricts_set_config, s.caches_sequence_values);
 }
 
 class SnapshotWriter {
@@ -43,7 +43,9 @@ class SnapshotWriter {
     }
     void put(const TableSet &tables) { (*this)(tables.unknown(), tables.keys()); }
     void put(const SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
-    void put(const CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed, use.is_shared); }
+    void put(const CatalogUse &use) {
+        (*this)(use.effects, use.cause, use.read, use.changed, use.may_show_setting, use.is_shared);
+    }
 
     std::string out_;
 };
@@ -87,7 +89,9 @@ class SnapshotReader {
         }
     }
     void get(SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
-    void get(CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed, use.is_shared); }
+    void get(CatalogUse &use) {
+        (*this)(use.effects, use.cause, use.read, use.changed, use.may_show_setting, use.is_shared);
+    }
 
     std::string_view rest_;
 };

@@ -131,7 +131,7 @@ def test_sequence_pin_is_advised_until_a_client_asks(single_server_balancer, raw
     clients[0].query("CREATE TABLE t (id serial)")
     for client in clients * 15:
         client.rows("INSERT INTO t DEFAULT VALUES")
-    assert [one["command"] for one in adviser.advice("sequence_pin")] == ["bctl config set sequence_pin off"]
+    assert [one["command"] for one in adviser.advice("sequence_pin")] == ["bctl config set sequence_pin auto"]
     assert clients[0].value("SELECT lastval()") == "29"
     assert adviser.advice("sequence_pin") == []
 

@@ -120,7 +120,7 @@ TEST(documented_defaults) {
     assert_false(config.enable_pool_hba);
     assert_false(config.allow_trust_remote);
     assert_true(config.lazy_begin);
-    assert_true(config.sequence_pin);
+    assert_true(config.sequence_pin == SequencePin::on);
     assert_true(config.load_balance_mode);
     assert_false(config.statement_level_load_balance);
     assert_true(config.disable_load_balance_on_write == DisableOnWrite::transaction);

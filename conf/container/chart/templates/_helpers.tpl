@@ -42,7 +42,7 @@ stopping, which maxSurge does not count. A pod needs 4 connections for monitorin
     "num_init_children" (include "pgbalancer.workers" .)
     "health_check_user" .Values.login.user "health_check_password_file" $password
     "auth_user" .Values.login.user "auth_password_file" $password
-    "connection_life_time" 30 "reload_changed_secrets" true }}
+    "connection_life_time" 30 "reload_changed_secrets" true "sequence_pin" "auto" }}
 {{- if .Values.login.usersKey }}
 {{- $all = set (omit $all "auth_user" "auth_password_file") "pool_passwd" (print "/etc/pgbalancer/login/" .Values.login.usersKey) }}
 {{- end }}

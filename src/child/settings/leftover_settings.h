@@ -1,0 +1,20 @@
+// leftover_settings.h: when a request may use a connection with another session's custom settings.
+//
+// PostgreSQL cannot remove a custom setting, such as app.tenant, from a server process. After a reset, the *leftover*
+// reads as an empty string, where a session that never had the setting gets NULL or an error. Such a session would
+// need a new server connection. A leftover is *harmless* for a request that sets it before anything can read it. All
+// are harmless for a request that cannot read them, and after which the lease ends.
+#pragma once
+
+#include <string_view>
+
+namespace pgbalancer {
+
+class Session;
+
+// Fills PendingWork::harmless_leftovers, before the session asks for a connection. `data` begins with the request.
+void find_harmless_leftovers(Session &session, std::string_view data);
+// Whether the leased connection has a leftover that was harmless only for the request that leased it.
+bool has_leased_leftovers(const Session &session);
+
+} // namespace pgbalancer

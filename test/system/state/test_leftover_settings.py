@@ -1,0 +1,103 @@
+"""A session that sets a custom setting needs no new server connection, and never sees the traces of another session's."""
+
+import pytest
+
+from support import frontend as fe
+from support.postgres import PostgresCluster
+from support.raw_client import connected
+from support.server_logs import ServerLogs
+from support.waiting import await_catalog
+
+pytestmark = pytest.mark.pooler_only
+
+SHOW = "coalesce(current_setting('app.tenant', true), 'unset')"
+SCHEMA = f"""
+CREATE TABLE tenants AS SELECT 'one' AS name;
+CREATE TABLE orders AS SELECT 'unset' AS tenant;
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON orders USING (tenant = {SHOW});
+CREATE VIEW shown AS SELECT {SHOW};
+CREATE FUNCTION tenant() RETURNS text STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN {SHOW}; END $$;
+CREATE VIEW indirect AS SELECT tenant();
+CREATE TABLE defaults (tenant text DEFAULT {SHOW});
+CREATE TABLE triggered (tenant text);
+CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.tenant := tenant(); RETURN NEW; END $$;
+CREATE TRIGGER fills BEFORE INSERT ON triggered FOR EACH ROW EXECUTE FUNCTION fill();
+"""
+SET = "SET app.tenant = 'one'"
+READ = "SELECT count(*) FROM orders"
+WRITE = "INSERT INTO defaults DEFAULT VALUES RETURNING tenant"
+BOUND = fe.extended("SELECT set_config($1, $2, false)", [b"app.tenant", b"one"])
+
+
+def queries(*texts):
+    return [fe.query(text) for text in texts]
+
+
+SETTING_REQUESTS = {
+    "SET": queries(SET, READ, WRITE),
+    "set_config": queries("SELECT set_config('app.tenant', 'one', false)", READ, WRITE),
+    "bound set_config": [BOUND + fe.sync(), *queries(READ, WRITE)],
+    "one batch": [fe.extended("BEGIN") + BOUND + fe.extended(READ) + fe.extended(WRITE) + fe.sync(), *queries("COMMIT")],
+    "one query": queries(f"{SET}; {READ}; {WRITE}"),
+    "a read first": queries("SELECT name FROM tenants", "SELECT 1", SET, READ, WRITE),
+    "a transaction": queries("BEGIN", SET, READ, WRITE, "COMMIT"),
+    "two settings": queries("SET app.member = 1", SET, READ, WRITE),
+}
+READING_REQUESTS = [
+    *([fe.query(text)] for text in (f"SELECT {SHOW}", "SHOW app.tenant", "TABLE orders", "TABLE shown", "TABLE indirect", WRITE)),
+    queries("INSERT INTO triggered VALUES ('') RETURNING tenant"),
+    queries(f"SELECT {SHOW}, set_config('app.tenant', 'two', false)"),
+    queries(f"SELECT 1; TABLE shown; {SET}"),
+    queries("BEGIN", "UPDATE tenants SET name = name", "TABLE shown", "COMMIT"),
+    queries("SELECT pg_advisory_lock_shared(1)", "TABLE shown"),
+    [fe.extended("SELECT 1") + fe.extended("TABLE shown") + fe.sync()],
+    [fe.extended("SELECT 1") + fe.sync(), fe.extended("TABLE shown") + fe.sync()],
+    queries("UPDATE tenants SET name = name", WRITE),
+]
+
+
+def outcome(target, dbname, requests, pipelined=False):
+    """Connects, and returns the rows and the SQLSTATEs."""
+    replies = []
+    with connected(target, dbname) as client:
+        for part in [requests] if pipelined else [[request] for request in requests]:
+            client.send(*part)
+            replies += [message for _ in part for message in client.receive_ready()]
+    return [m.values if m.kind == b"D" else m.sqlstate for m in replies if m.kind in b"DE"]
+
+
+@pytest.fixture(scope="module")
+def cluster(session_directory):
+    own = PostgresCluster(session_directory, standbys=1, log_connections="on")
+    yield own
+    own.stop()
+
+
+@pytest.fixture(params=[{"load_balance_mode": "off"}, {"backend_weight0": 0}], ids=["primary", "standby"])
+def site(request, make_balancer, cluster, dbname):
+    cluster.primary.query(SCHEMA, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, **request.param)
+    with connected(balancer, dbname) as client:
+        await_catalog(client, "tenants")
+    return balancer
+
+
+def test_requests_that_connect_and_set_a_tenant_need_no_login(site, cluster, dbname):
+    for name, requests in SETTING_REQUESTS.items():
+        expected = outcome(cluster.primary, dbname, requests)
+        assert outcome(site, dbname, requests) == expected, name
+        logs = ServerLogs(cluster, dbname)
+        assert [outcome(site, dbname, requests) for _ in range(10)] == [expected] * 10, name
+        assert logs.connections() <= len(cluster.servers), name  # a node's first connection, or one that is being cleaned
+
+
+@pytest.mark.parametrize("pipelined", [False, True])
+def test_an_unset_setting_reads_as_on_a_direct_connection(site, cluster, dbname, pipelined):
+    for requests in READING_REQUESTS:
+        with connected(site, dbname) as earlier:
+            for text in "SELECT 1", "UPDATE tenants SET name = name":
+                earlier.rows(text)
+            for text in SET, READ, WRITE:  # leaves the setting on the connections that were used last
+                earlier.rows(text)
+        assert outcome(site, dbname, requests, pipelined) == outcome(cluster.primary, dbname, requests), requests
