@@ -95,6 +95,7 @@ void TableChanges::note_definition(Session &session, const StatementRef &stateme
         }
         return;
     }
+    session.worker.schema_changes().note_ddl(session, what);
     DdlChange change = read_ddl_change(what, text);
     if (change.code_has_ddl || facts.runs_hidden_ddl(change.code)) {
         // Other sessions must see in the snapshot that this code runs DDL. This session may call it sooner.

@@ -95,7 +95,7 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
     if (session.worker.config().schema_change_wait.count() == 0 || session.this_lease.waits_in_queue ||
         limits.query_timeout.count() != 0 || limits.transaction_timeout.count() != 0 || session.node_choice.is_read() ||
         !session.worker.pools().is_on_primary(*session.server()) || session.statements.unnamed().has_client_name ||
-        changes_only_temporary(session, what)) {
+        changes_only_temporary(session, what) || new_relations_.are_all_new(session, what)) {
         return Step::next;
     }
     const std::optional<size_t> size = size_of_request(session, data);
@@ -223,11 +223,13 @@ void SchemaChange::on_own_query(Session &session, const OwnAnswer &answer) {
 void SchemaChange::begin_attempt(const Session &session) {
     in_block_ = server_->transaction_status() == 'T';
     const Traces &traces = session.this_lease.traces;
-    const BeginQuery query = begin_attempt_query(
-        {.in_block = in_block_,
-         .may_have_transaction_lock = traces.may_have_transaction_lock(),
-         .may_have_set_timeout = traces.ever_had(kSetsSetting) || server_->settings()->find("lock_timeout") != nullptr},
-        attempt_.length);
+    const BeginQuery query =
+        begin_attempt_query({.in_block = in_block_,
+                             .may_have_transaction_lock = traces.may_have_transaction_lock(),
+                             .has_set_timeout = server_->settings()->find("lock_timeout") != nullptr,
+                             .may_have_set_timeout = traces.ever_had(kSetsSetting),
+                             .may_fire_triggers = repeatable_statements_ > 1},
+                            attempt_.length);
     // Later attempts differ in their lengths. A stale connection may have lost its prepared statements.
     if (timed_out_ms_ != 0 || server_->stale() || session.pool()->is_behind_pooler()) {
         send(Stage::beginning, query.text());

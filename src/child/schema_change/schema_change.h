@@ -17,6 +17,7 @@
 #include "child/admission/client_login.h"
 #include "child/protocol/wire.h"
 #include "child/schema_change/blocker_watch.h"
+#include "child/schema_change/new_relations.h"
 #include "child/server/server_connection.h"
 #include "child/session/statement.h"
 #include "common/event_loop.h"
@@ -119,6 +120,8 @@ class SchemaChanges {
     // Called before a Query or Bind with repeatable statements is sent; `data` begins with that message.
     [[gnu::cold]] Step before_sending(Session &session, const Classification &what, std::string_view data);
 
+    void note_ddl(Session &session, const Classification &what) { new_relations_.note_ddl(session, what); }
+
     bool has(const Session &session) const { return find(session) != nullptr; }
     bool will_continue(const Session &session) const; // by a timer or a reply
     // Called for a cancel request. Returns true if the request must not be passed on to the server.
@@ -134,6 +137,7 @@ class SchemaChanges {
     std::vector<std::unique_ptr<SchemaChange>> running_;
     std::vector<std::unique_ptr<SchemaChange>> finished_;
     TimerEvent reaper_;
+    NewRelations new_relations_;
 };
 
 } // namespace pgbalancer

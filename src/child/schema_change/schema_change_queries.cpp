@@ -27,13 +27,17 @@ constexpr std::string_view kHistoryTables =
 
 // Finds a lock of this transaction for which an application could wait. An index counts as its table. Only CREATE
 // writes the row of a system column, so that row shows whether the transaction has made the relation. The limit keeps
-// a transaction that makes thousands of tables from examining all its locks for each one.
+// a transaction that makes thousands of tables from examining all its locks for each one. 2609 and 2675 are
+// pg_description and its index.
+// OFFSET keeps the joins index lookups, whatever the statistics of the catalog say.
 constexpr std::string_view kHarmfulLock =
     "SELECT FROM (SELECT *, row_number() OVER () n FROM pg_locks WHERE pid = pg_backend_pid()) l "
-    "LEFT JOIN pg_index ON indexrelid = relation LEFT JOIN pg_class c ON c.oid = coalesce(indrelid, relation) "
-    "LEFT JOIN pg_attribute a ON attrelid = c.oid AND attnum = -1, txid_current_if_assigned() own "
+    "LEFT JOIN LATERAL (SELECT oid, relname, relpersistence FROM pg_class WHERE relation >= 16384 AND oid = "
+    "coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = relation), relation) OFFSET 0) c ON true "
+    "LEFT JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum = -1 OFFSET 0) a ON true, "
+    "txid_current_if_assigned() own "
     "WHERE n > 500 OR (locktype IN ('virtualxid', 'transactionid'{}) OR relpersistence = 't' "
-    "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) OR relname = 'pg_description' "
+    "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) OR relation IN (2609, 2675) "
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
 
@@ -42,12 +46,13 @@ constexpr std::string_view kHarmfulLock =
 // The languages 12 and 13 are `internal` and `c`. CASE keeps the planner from reading all function bodies first.
 constexpr std::string_view kCatchingCode =
     "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login' UNION ALL "
-    "SELECT WHERE CASE WHEN EXISTS (SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid "
-    "WHERE prolang NOT IN (12, 13) AND refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
-    "('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_cast'::regclass) "
-    "OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid))) "
+    "SELECT WHERE CASE WHEN EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 "
+    "AND CASE WHEN classid IN ('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, "
+    "'pg_cast'::regclass){} THEN (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = refobjid) END) "
     "THEN EXISTS (SELECT FROM pg_proc f JOIN pg_language l ON l.oid = prolang AND lanispl WHERE f.oid >= 16384 "
     "AND (lanname <> 'plpgsql' OR prosrc ~* 'exception[[:space:]]*(when|--|/[*])')) END";
+constexpr std::string_view kOrDeferrableTrigger =
+    " OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)";
 
 } // namespace
 
@@ -59,6 +64,7 @@ BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseco
     const std::string_view has_set_zero =
         place.in_block               ? "false"
         : place.may_have_set_timeout ? "(SELECT source = 'session' FROM pg_settings WHERE name = 'lock_timeout')"
+        : place.has_set_timeout      ? "true"
                                      : "set_config('lock_timeout', NULL, true) <> '0'";
     const int64_t ms = std::min<int64_t>(length.count(), INT_MAX);
     std::string check = fmt::format(
@@ -68,7 +74,7 @@ BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseco
         "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
         "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
         "AND NOT EXISTS ({})",
-        has_set_zero, ms, kCatchingCode);
+        has_set_zero, ms, fmt::format(kCatchingCode, place.may_fire_triggers ? kOrDeferrableTrigger : ""));
     if (!place.in_block) {
         return {.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
     }

@@ -26,7 +26,9 @@ struct AttemptPlace {
     bool in_block = false;
     // pg_locks does not show whether an advisory lock is the session's, which is harmless, or the transaction's.
     bool may_have_transaction_lock = false;
-    bool may_have_set_timeout = false; // the session may have run SET lock_timeout
+    bool has_set_timeout = false;      // lock_timeout is among the session's settings
+    bool may_have_set_timeout = false; // the session may have set or reset it during this lease
+    bool may_fire_triggers = false;    // an earlier statement of the text may be SET CONSTRAINTS
 };
 struct BeginQuery {
     std::vector<std::string> statements;

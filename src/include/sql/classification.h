@@ -213,6 +213,8 @@ struct Classification {
     std::vector<std::string> temporary; // temporary relations that the text creates, without schema
     std::vector<std::string> altered;   // changed by ALTER TABLE, CREATE INDEX or DROP; they may be temporary
     std::vector<std::string> dropped;   // named by DROP … IF EXISTS; they may be temporary or may not exist
+    std::vector<std::string> created;   // tables, views and sequences that cannot have existed if the text succeeds
+    std::vector<std::string> linked;    // all relations that DDL names, also in what it stores; none if it has a DROP
     // Those `temporary` tables that are dropped at commit and use no user-defined function, type or relation.
     std::vector<std::string> transient;
     // attribute_hash() of each column that an UPDATE, a MERGE or an upsert sets. The hash is inverted if the column

@@ -618,6 +618,7 @@ Classification classify_statements(ParsedStatements statements) {
     what.commits_inside =
         statements.size() == 1 && statements[0]->stmt != nullptr && commits_inside(*statements[0]->stmt);
     what.repeatable_statements = count_repeatable_statements(statements, what);
+    collect_linked_relations(statements, what);
     what.defines_enum = std::ranges::any_of(statements, [](const PgQuery__RawStmt *raw) {
         return is_kind(raw->stmt, PG_QUERY__NODE__NODE_CREATE_ENUM_STMT) ||
                is_kind(raw->stmt, PG_QUERY__NODE__NODE_ALTER_ENUM_STMT);

@@ -123,6 +123,26 @@ bool reads_no_rows(const PgQuery__Node &node, std::set<std::string> &made) {
 
 } // namespace
 
+void collect_linked_relations(ParsedStatements statements, Classification &what) {
+    // A DROP also locks relations that it does not name.
+    if ((what.effects & (kDdl | kMayUnpin)) != kDdl) {
+        return;
+    }
+    Classification named;
+    for (const PgQuery__RawStmt *raw : statements) {
+        const PgQuery__Node *node = raw->stmt;
+        if (is_kind(node, PG_QUERY__NODE__NODE_CREATE_STMT) && node->create_stmt->if_not_exists == 0) {
+            what.created.push_back(relation_name(*node->create_stmt->relation));
+        } else if (is_kind(node, PG_QUERY__NODE__NODE_CREATE_SEQ_STMT) && node->create_seq_stmt->if_not_exists == 0) {
+            what.created.push_back(relation_name(*node->create_seq_stmt->sequence));
+        } else if (is_kind(node, PG_QUERY__NODE__NODE_VIEW_STMT) && node->view_stmt->replace == 0) {
+            what.created.push_back(relation_name(*node->view_stmt->view));
+        }
+        collect_names(raw->base, named);
+    }
+    what.linked = std::move(named.relations);
+}
+
 uint8_t count_repeatable_statements(ParsedStatements statements, const Classification &what) {
     // A rollback does not undo these effects, or they interfere with an attempt's savepoint, setting or text.
     constexpr uint32_t kLasting = kPinAdvisoryLock | kPinSession | kSignalsBackend | kSetsSetting | kSetsLocally |

@@ -15,7 +15,7 @@ from support.comparison import kinds, query, say
 from support.inspection import ctl
 from support.paths import postgres_program
 from support.raw_client import RawClient, cancel, connected
-from support.waiting import await_condition
+from support.waiting import await_catalog, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -699,7 +699,7 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
 
     def checks_after(rounds: int) -> tuple[int, int]:
         """How often the server has parsed and has run the check that begins an attempt."""
-        for sql in [*begin, f"CREATE {kind} TABLE work (n int)", "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
+        for sql in [*begin, f"CREATE {kind} TABLE IF NOT EXISTS work (n int)", "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
             client.rows(sql)
         lines = [line for line in scene.log_lines() if "epoch FROM current_setting('deadlock_timeout')" in line]
         assert not any("pg_settings" in line for line in lines)
@@ -707,6 +707,25 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
 
     parsed, run = checks_after(1)
     assert checks_after(5) == ((0, 0) if kind else (parsed, run + 10))
+
+
+def test_a_script_makes_attempts_only_for_tables_that_others_may_use(single_server_balancer, scene, raw):
+    client = raw(single_server_balancer, user="postgres", log_statement="all")
+    await_catalog(client, "items")
+
+    def attempts_for(*script: str) -> int:
+        before = scene.logged("epoch FROM current_setting('deadlock_timeout')")
+        client.send(*map(frontend.query, script))  # at once, so that the script does not pause
+        assert [outcome(client)[1] for _ in script] == ["I"] * len(script)
+        return scene.logged("epoch FROM current_setting('deadlock_timeout')") - before
+
+    restore = ["CREATE TABLE public.a (id int)", "CREATE SEQUENCE public.s", "ALTER TABLE public.s OWNER TO app"]
+    restore += ["ALTER TABLE ONLY public.a ADD PRIMARY KEY (id)", "CREATE TABLE b (a int REFERENCES public.a)", "CREATE INDEX ON b (a)"]
+    assert attempts_for(*restore) == 0
+    assert attempts_for("CREATE TABLE c (id int PRIMARY KEY)", "ALTER TABLE items ADD c int REFERENCES c", "ALTER TABLE c ADD n int") == 2
+    assert attempts_for("CREATE TABLE d ()") == 0
+    assert client.is_silent(0.5)
+    assert attempts_for("ALTER TABLE d ADD n int") == 1
 
 
 @pytest.mark.parametrize("first, status", [("SELECT", "I"), ("BEGIN", "T")])
