@@ -21,9 +21,9 @@ constexpr size_t kLargestKept = 8 * 1024;
 
 size_t size_in_bytes(const Classification &what) {
     size_t bytes = what.name.size() + (what.attributes.size() + what.updated_columns.size()) * sizeof(uint32_t);
-    for (const auto *names :
-         {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins, &what.queries,
-          &what.written, &what.temporary, &what.transient, &what.altered, &what.dropped, &what.local_settings}) {
+    for (const auto *names : {&what.functions, &what.relations, &what.filled, &what.operators, &what.types,
+                              &what.builtins, &what.queries, &what.written, &what.temporary, &what.transient,
+                              &what.altered, &what.dropped, &what.local_settings, &what.created, &what.linked}) {
         for (const std::string &name : *names) {
             bytes += sizeof(std::string) + name.size();
         }
