@@ -672,9 +672,10 @@ constexpr Parameter kTable[] = {
      "When off, each listening session keeps its own server connection. After you turn this off, each listening session gets its own "
      "connection at its next statement."},
     {"listener_buffer_size", behaviour, BytesType{&Config::listener_buffer_size}, kReload,
-     "Size of each client's buffer for unread notifications.",
-     "Each worker also has a reserve buffer, 32 times this size. If both buffers are full, the client is disconnected. These limits "
-     "apply only in transaction mode with share_listeners."},
+     "Amount of unread notifications that each client may always have.",
+     "A worker keeps each unread notification once for all its clients. While these take more than 32 times this size, it disconnects "
+     "the client that is furthest behind, if that client exceeds this size. These limits apply only in transaction mode with "
+     "share_listeners."},
     {"sequence_pin", behaviour, BoolType{&Config::sequence_pin}, kReload,
      "Lets a session keep its server connection after nextval, so that currval and lastval work in later transactions.",
      "pgbalancer does this only for applications that call currval or lastval. Sessions with the same login settings, such as "

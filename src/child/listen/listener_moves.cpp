@@ -62,7 +62,7 @@ void notify_after_copy(Session &session, std::string notifications) {
     if (session.server() != nullptr && session.server()->expected().owes(Purpose::client)) {
         session.this_lease.make_pending().held_notifications = std::move(notifications);
     } else {
-        session.reply(notifications);
+        session.worker.listeners().notify(session, notifications);
     }
 }
 
@@ -173,7 +173,7 @@ void SharedListeners::leave(Session &session) {
 }
 
 void SharedListeners::begin_move(Listener &listener) {
-    listener.move = std::make_unique<Move>();
+    listener.move = std::make_unique<Move>(store_);
     listener.move->began_ms = worker_.now_ms();
     moving_.insert(listener.session);
     listener.session->await(Wait::listener);
@@ -304,7 +304,7 @@ void SharedListeners::check_move(Listener &listener) {
     }
     if (move.source_has_passed) {
         if (move.target_has_passed) {
-            listener.gathered += move.held;
+            listener.gathered += move.held.pop();
             end_move(listener, !listener.is_on_shared);
         }
         return;
@@ -321,8 +321,6 @@ void SharedListeners::check_move(Listener &listener) {
                                      "The server did not complete a NOTIFY within query_wait_timeout."};
         }
         end_move(listener, listener.is_on_shared);
-    } else {
-        limit_notifications(session, move.held.size());
     }
 }
 

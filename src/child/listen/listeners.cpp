@@ -21,13 +21,11 @@ constexpr size_t kMaxGatheredBytes = 4 << 20;
 // One bulk UPDATE can notify faster than any client reads. So a worker has a reserve, in units of listener_buffer_size.
 constexpr size_t kReserveBuffers = 32;
 
+// A client gets its backlog in pieces of this size. What its socket refuses of a piece is the client's own copy.
+constexpr size_t kBacklogPieceBytes = 64 << 10;
+
 // The keepalives of all listeners cause at most one query in this time.
 constexpr int64_t kKeepAliveMs = 100;
-
-size_t excess_of(const Session &session, size_t held_bytes) {
-    const size_t unread = session.pending_bytes() + held_bytes;
-    return unread - std::min<size_t>(unread, session.worker.config().listener_buffer_size);
-}
 
 // Whether the session's next message is a COPY TO that leaves no transaction open.
 bool waits_to_copy_out(const Session &session) {
@@ -63,18 +61,12 @@ void SharedListeners::tick() {
     for (auto &[pool, shared] : shared_) {
         shared.connection->publish_listeners(static_cast<uint32_t>(shared.listeners.size()));
     }
-    excess_bytes_ = 0;
-    for (auto &[index, bytes] : excess_) { // a session that is closing still has its buffer
-        const Session *session = worker_.session(index);
-        bytes = session != nullptr ? excess_of(*session, 0) : 0;
-        excess_bytes_ += bytes;
-    }
-    std::erase_if(excess_, [](const auto &item) { return item.second == 0; });
 }
 
 // Does all that can wait for the end of the turn, so that one marker and one send serve many events.
 void SharedListeners::advance() {
     deliver_all();
+    limit_backlogs();
     for (Session *session : std::vector(moving_.begin(), moving_.end())) {
         if (Listener *listener = find(session); listener != nullptr && listener->move) {
             check_move(*listener);
@@ -247,7 +239,7 @@ void SharedListeners::take(Listener &listener, bool is_from_shared, std::string_
     Move *move = listener.move.get();
     if (is_from_shared != listener.is_on_shared) {
         if (move != nullptr && move->target_has_passed) {
-            move->held += message;
+            move->held.push(message);
         }
     } else if (move == nullptr || !move->source_has_passed) {
         if (listener.gathered.empty()) {
@@ -263,7 +255,7 @@ void SharedListeners::take(Listener &listener, bool is_from_shared, std::string_
 void SharedListeners::deliver(Listener &listener) {
     if (!listener.gathered.empty() &&
         (listener.gathered.size() > worker_.config().listener_buffer_size || !waits_to_copy_out(*listener.session))) {
-        listener.session->reply(std::exchange(listener.gathered, {}));
+        notify(*listener.session, std::exchange(listener.gathered, {}));
         listener.session->note_activity();
         worker_.to_clients().flush();
     }
@@ -277,18 +269,50 @@ void SharedListeners::deliver_all() {
             if (!listener->gathered.empty()) { // the COPY may fail while it waits
                 to_deliver_.push_back(session);
             }
-            limit_notifications(*session);
         }
     }
 }
 
-void SharedListeners::limit_notifications(Session &session, size_t held_bytes) {
-    const size_t excess = excess_of(session, held_bytes);
-    if (excess == 0) {
+// -- Backlogs.
+
+void SharedListeners::notify(Session &session, std::string_view messages) {
+    if (!session.blocked() && messages.size() <= kBacklogPieceBytes) {
+        session.reply(messages);
         return;
     }
-    excess_bytes_ = excess_bytes_ + excess - std::exchange(excess_[session.index()], excess);
-    if (excess_bytes_ / kReserveBuffers >= worker_.config().listener_buffer_size) {
+    backlogs_.try_emplace(&session, store_).first->second.push(messages);
+    send_backlog(session);
+    is_due_ = true; // for limit_backlogs()
+}
+
+void SharedListeners::send_backlog(Session &session) {
+    const auto backlog = backlogs_.find(&session);
+    while (backlog != backlogs_.end() && !session.blocked()) {
+        session.reply(backlog->second.pop(kBacklogPieceBytes));
+        worker_.to_clients().flush();
+        if (backlog->second.empty()) {
+            backlogs_.erase(backlog);
+            return;
+        }
+    }
+}
+
+// While the reserve is full, ends the session that is furthest behind, unless that is within listener_buffer_size.
+void SharedListeners::limit_backlogs() {
+    const uint64_t buffer_bytes = worker_.config().listener_buffer_size;
+    while (store_.bytes() / kReserveBuffers >= buffer_bytes) {
+        std::map<Session *, uint64_t> unread;
+        for (const auto &[session, backlog] : backlogs_) {
+            unread[session] += backlog.bytes();
+        }
+        for (Session *session : moving_) {
+            unread[session] += listeners_.at(session).move->held.bytes();
+        }
+        const auto slowest = std::ranges::max_element(unread, {}, [](const auto &item) { return item.second; });
+        if (slowest == unread.end() || slowest->second <= buffer_bytes) {
+            return;
+        }
+        Session &session = *slowest->first;
         log_at(LogLevel::warning, "session {}: disconnecting client {}, which does not read its notifications",
                session.index(), session.client_address());
         session.end({"54000", "terminating connection because the client does not read its notifications",

@@ -12,10 +12,14 @@
 //   4. The own connection drops the channels that it no longer needs.
 // A move can be called off until the source has passed the marker.
 //
+// If a client's socket is full, its further notifications wait in a *backlog*. The worker stores such a notification
+// once for all clients. A session handles no message until its backlog is sent, like a server process that cannot send.
+//
 // One SharedListeners per worker; nothing blocks. listeners.cpp has the shared connections and the delivery, and
 // listener_moves.cpp has the moves.
 #pragma once
 
+#include "child/listen/notification_queue.h"
 #include "child/protocol/wire.h"
 #include "child/state/channels.h"
 #include "common/event_loop.h"
@@ -67,8 +71,14 @@ class SharedListeners {
     void forget(Session &session);
     // Whether this pinned session can give up its connection to a shared one, without losing anything.
     bool may_join(const Session &session) const;
-    // Ends the session if its unread bytes exceed listener_buffer_size and the reserve. `held_bytes` are not sent yet.
-    void limit_notifications(Session &session, size_t held_bytes = 0);
+
+    // -- Backlogs. A session with a backlog is always blocked().
+    // Sends NotificationResponse messages to the client, or adds them to its backlog.
+    void notify(Session &session, std::string_view messages);
+    bool has_backlog(Session &session) const { return backlogs_.contains(&session); }
+    // Sends from the backlog, if there is one, until the client's socket is full.
+    void send_backlog(Session &session);
+    void drop_backlog(Session &session) { backlogs_.erase(&session); }
 
     // -- Events of a shared connection, or of a listener's own connection during a move.
     void on_notification(ServerConnection &server, uint32_t sender, std::string_view channel_and_payload);
@@ -94,12 +104,14 @@ class SharedListeners {
     };
     struct Move {
         enum class Stage : uint8_t { opening, marking, ending };
+        explicit Move(NotificationStore &store) : held(store) {}
+
         Stage stage = Stage::opening;
         int64_t began_ms = 0;
         uint64_t marker = 0; // the first marker with at least this number counts
         bool source_has_passed = false;
         bool target_has_passed = false;
-        std::string held;                 // from the target, until the source has passed the marker
+        NotificationQueue held;           // from the target, until the source has passed the marker
         std::optional<ClientError> error; // for the waiting statement, if leaving was called off
     };
     struct Listener {
@@ -126,6 +138,7 @@ class SharedListeners {
     void take(Listener &listener, bool is_from_shared, std::string_view message);
     void deliver(Listener &listener);
     void deliver_all();
+    void limit_backlogs();
 
     // listener_moves.cpp
     void choose_joiners();
@@ -147,13 +160,13 @@ class SharedListeners {
     ServingWorker &worker_;
     const std::string marker_channel_;
     uint64_t next_marker_ = 1;
+    NotificationStore store_;
+    std::unordered_map<Session *, NotificationQueue> backlogs_; // none is empty
     std::multimap<const Pool *, Shared> shared_; // several for a pool only if its host name has led to several servers
     std::unordered_map<Session *, Listener> listeners_;
     std::set<Session *> moving_;
     std::vector<Session *> to_deliver_; // may have ended since
     size_t gathered_bytes_ = 0;
-    std::map<uint32_t, size_t> excess_; // unread bytes beyond listener_buffer_size, by the index of the session
-    size_t excess_bytes_ = 0;           // their sum
     TimerEvent pause_timer_;
     bool is_due_ = false;
     bool has_candidates_ = false; // a pinned listener would join if another session needed its connection

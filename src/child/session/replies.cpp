@@ -110,9 +110,10 @@ void Session::on_notification(std::optional<uint32_t> sender, std::string_view r
         }
         out = std::exchange(held, {});
     }
-    reply(out);
-    if (buffers_notifications()) {
-        worker.listeners().limit_notifications(*this);
+    if (buffers_notifications() || worker.listeners().has_backlog(*this)) {
+        worker.listeners().notify(*this, out);
+    } else {
+        reply(out);
     }
 }
 

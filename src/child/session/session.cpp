@@ -80,6 +80,7 @@ void Session::on_io(short what) {
             return;
         }
         activity_ms_ = worker.now_ms();
+        worker.listeners().send_backlog(*this);
         if (!blocked()) {
             if (phase_ == Phase::closing) {
                 if (is_flushed()) {
@@ -386,6 +387,7 @@ void Session::release() {
     if (shares_channels_) {
         worker.listeners().forget(*this);
     }
+    worker.listeners().drop_backlog(*this);
     drop_waits(buffer.waits());
     if (std::exchange(sequence_draws, 0) != 0) {
         worker.sequences().disown(*this);

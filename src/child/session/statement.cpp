@@ -210,6 +210,11 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
 
 // Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
 bool Session::must_wait(char type) {
+    // No answer may overtake a notification. A listener that has just got a connection first moves there.
+    if (pending_bytes() != 0 && worker.listeners().has_backlog(*this) && !(shares_channels_ && server_ != nullptr)) {
+        await(Wait::client);
+        return true;
+    }
     if (shares_channels_) [[unlikely]] {
         if (server_ != nullptr || starts_work(type)) {
             worker.listeners().leave(*this);

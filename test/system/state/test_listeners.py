@@ -235,6 +235,47 @@ def test_a_burst_may_exceed_the_buffer_of_a_client(make_balancer, raw, listen, c
         assert [int(next_payload(listener)) for _ in range(3000)] == list(range(3000))
 
 
+def bulk(first: int, count: int) -> str:
+    return f"SELECT count(pg_notify('news', rpad(n::text, 7000))) FROM generate_series({first}, {first + count - 1}) n"
+
+
+@pytest.fixture
+def listen_slowly(stack, dbname):
+    """Like `listen`, but the clients' sockets hold few notifications."""
+
+    def connect(target, count):
+        listeners = [stack.enter_context(RawClient(target, receive_buffer=65536)) for _ in range(count)]
+        for listener in listeners:
+            listener.start(dbname)
+            listener.rows("LISTEN news")
+        return listeners
+
+    return connect
+
+
+@pytest.mark.parametrize("connections", [2, 8], ids=["shared", "pinned"])
+def test_a_burst_is_kept_once_for_all_listeners(make_balancer, cluster, raw, listen_slowly, connections):
+    """The reserve has 16 MB, and the burst 10 MB. The last listener's statement is answered after the burst."""
+    balancer = make_balancer(num_init_children=1, max_pool=connections, listener_buffer_size="512kB")
+    (direct,), listeners = listen_slowly(cluster.primary, 1), listen_slowly(balancer, 6)
+    raw(cluster.primary).rows(bulk(0, 1500))
+    expected = [direct.receive() for _ in range(1500)]
+    for listener in listeners[:-1]:
+        assert [listener.receive() for _ in expected] == expected
+    assert listeners[-1].query("SELECT 1") == expected + direct.query("SELECT 1")
+
+
+def test_only_the_listener_that_is_furthest_behind_is_disconnected(make_balancer, cluster, raw, listen_slowly):
+    balancer = make_balancer(num_init_children=1, max_pool=2, listener_buffer_size="512kB")
+    deaf, *readers = listen_slowly(balancer, 3)
+    await_pins(balancer, SHARED)
+    for first in 0, 1200, 2400:
+        raw(cluster.primary).rows(bulk(first, 1200))
+        for reader in readers:
+            assert [int(next_payload(reader)) for _ in range(1200)] == list(range(first, first + 1200))
+    assert deaf.receive_to_end()[-1].sqlstate == "54000"
+
+
 @pytest.mark.long
 def test_busy_listeners_do_not_move_for_each_statement(make_balancer, cluster, listen):
     listeners = listen(make_balancer(num_init_children=1, max_pool=2), 4)
