@@ -99,10 +99,11 @@ class Worker {
     // 0 = nothing is counted. Only the REST API shows the figures.
     size_t top_capacity() const { return config().enable_rest_api ? static_cast<size_t>(config().top_statements) : 0; }
     PreparedStatementTable &prepared() { return prepared_; }
-    // Interns a statement that pgbalancer itself runs. The text must mean the same under all session settings.
+    // Interns a statement that pgbalancer itself runs. The text must mean the same under all session settings. No
+    // session has these `settings`, so a client's statement with the same text keeps its own versions.
     PreparedStatementRef own_statement(std::string_view text) {
         const PreparedStatementTable::Context context{
-            .settings = {}, .rules = {}, .catalog_generation = 0, .now_ms = 0};
+            .settings = "own", .rules = {}, .catalog_generation = 0, .now_ms = 0};
         return prepared_.intern(text, std::string_view("\0\0", 2), context, statements_);
     }
     ParameterSetTable &parameters() { return parameters_; }

@@ -28,6 +28,23 @@ bool may_await_writers(const ServerConnection &server) {
            !server.expected().owes(Purpose::client) && !server.expected().owes(Purpose::begin);
 }
 
+// Sends a statement of a Placement::condition, which stays prepared if that evicts no other statement. Behind a proxy,
+// the next transaction may get another server process. Any error closes the connection, so nothing needs to be undone.
+void send_in_condition(ServerConnection &server, const PreparedStatementRef &statement) {
+    const bool is_prepared = server.statements().touch(*statement) != nullptr;
+    if (server.is_behind_proxy() || (!is_prepared && !server.statements().has_room())) {
+        send_unnamed(server, statement->text());
+        return;
+    }
+    if (!is_prepared) {
+        std::string parse;
+        MessageWriter(parse).begin('P').string(statement->server_name()).string(statement->text()).u16(0).end();
+        server.send_copy(parse);
+        server.statements().add(statement, statement->version());
+    }
+    send_execute(server, statement->server_name());
+}
+
 template <class Visit> void for_each_row(const OwnAnswer &answer, Visit visit) {
     for (FieldReader rows(answer.rows); !rows.rest().empty();) {
         visit(rows.bytes(rows.u32()));
@@ -175,17 +192,21 @@ bool ServerConnection::can_send_ahead(const std::vector<OwnRequest::Statement> &
 
 void ServerConnection::send_ahead(const OwnRequest &request) {
     assert_invariant(quiet() && conditions_ == 0);
-    const bool is_condition = request.placement == OwnRequest::Placement::condition;
     ahead_++;
-    if (is_condition) {
-        send_unnamed(*this, may_be_deferrable(*this) ? "BEGIN NOT DEFERRABLE" : "BEGIN");
-        conditions_ = static_cast<uint32_t>(request.batch.size()) + 2;
-        input_.want(true);
+    if (request.placement == OwnRequest::Placement::ahead) {
+        for (const auto &[prepared, text, parameter] : request.batch) {
+            prepared ? send_execute(*this, prepared->server_name()) : send_unnamed(*this, text, parameter);
+        }
+        send_sync();
+        return;
     }
+    conditions_ = static_cast<uint32_t>(request.batch.size()) + 2;
+    input_.want(true);
+    send_in_condition(*this, worker_.own_statement(may_be_deferrable(*this) ? "BEGIN NOT DEFERRABLE" : "BEGIN"));
     for (const auto &[prepared, text, parameter] : request.batch) {
-        prepared ? send_execute(*this, prepared->server_name()) : send_unnamed(*this, text, parameter);
+        prepared ? send_in_condition(*this, prepared) : send_unnamed(*this, text, parameter);
     }
-    is_condition ? send_unnamed(*this, "COMMIT") : send_sync();
+    send_in_condition(*this, worker_.own_statement("COMMIT"));
 }
 
 // Returns false if the message is not a reply to such a batch. The caller then handles it as usual.
@@ -204,6 +225,9 @@ bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
         note_own_error(read_report(body), body);
     } else if (type == 'E' && read_report(body).sqlstate == "57014") {
         give_up(); // a cancel request must not end the session
+    } else if (type == 'E' && read_report(body).sqlstate == "26000") {
+        has_failed_condition_ = true;
+        give_up(); // a function has deallocated statements; the session goes on with another connection
     } else if (type == 'E') {
         has_failed_condition_ = true;
         note_own_error(read_report(body), body);

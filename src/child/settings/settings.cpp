@@ -107,8 +107,13 @@ bool send_settings_ahead(Session &session) {
     std::ranges::transform(statements, statements.begin(), without_query);
     OwnRequest request{.placement = OwnRequest::Placement::condition};
     request.batch.reserve(statements.size());
+    // Tenants with a schema each take turns on a connection, so their SET stays prepared. Other values may be many, or
+    // secret.
+    const std::string *path = session.settings.now()->find("search_path");
     for (const std::string &text : statements) {
-        request.batch.push_back({.text = text});
+        const bool is_kept = path != nullptr && text == *path && !text.starts_with("SELECT");
+        request.batch.push_back(
+            {.prepared = is_kept ? session.worker.own_statement(text) : PreparedStatementRef(), .text = text});
     }
     server.submit(std::move(request), [&server, before = server.settings()](OwnAnswer &answer) {
         if (answer.error && server.session() != nullptr) {

@@ -217,6 +217,7 @@ class ServerStatements {
     Prepared take_any();
     void clear();
     size_t size() const { return nodes_.size(); }
+    bool has_room() const { return nodes_.size() < limit_; }
 
   private:
     struct Node {

@@ -5,6 +5,7 @@ import pytest
 from support import frontend as fe
 from support.backend import sqlstates
 from support.raw_client import connected
+from support.server_logs import ServerLogs
 
 pytestmark = pytest.mark.pooler_only
 
@@ -25,6 +26,27 @@ def test_nothing_runs_behind_a_setting_that_is_refused(one_server, cluster, dbna
         client.send(fe.query("INSERT INTO t VALUES (1)"), fe.sync(), fe.query("ROLLBACK; INSERT INTO t VALUES (2)"))
         assert sqlstates(client.receive_to_end()) == ["22023"]
         assert other.value("SELECT count(*) FROM t") == "0"
+
+
+def test_the_server_parses_no_statement_again_to_change_the_search_path(one_server, cluster, dbname):
+    logged = {"user": "postgres", "log_min_duration_statement": "0"}
+    with connected(one_server, dbname, **logged) as a, connected(one_server, dbname, **logged) as b:
+        a.rows("SET search_path = a")
+        b.rows("SET search_path = b")
+        assert [client.value("SHOW search_path") for client in (a, b)] == ["a", "b"]
+        logs = ServerLogs(cluster, dbname)
+        assert [client.value("SHOW search_path") for client in (a, b) * 5] == ["a", "b"] * 5
+        assert (logs.count(" execute "), logs.count(" parse ")) == (30, 0)
+
+
+def test_settings_arrive_after_a_function_has_deallocated_all_statements(one_server, cluster, dbname):
+    cluster.primary.query("CREATE FUNCTION wipe() RETURNS void LANGUAGE plpgsql AS 'BEGIN DEALLOCATE ALL; END'", dbname=dbname, user="app")
+    with connected(one_server, dbname) as a, connected(one_server, dbname) as b:
+        a.rows("SET search_path = a")
+        b.rows("SET search_path = b")
+        for _ in range(3):
+            assert [client.value("SHOW search_path") for client in (a, b)] == ["a", "b"]
+            b.rows("SELECT public.wipe()")
 
 
 def test_a_client_hears_of_a_change_back_to_the_previous_sessions_value(one_server, dbname):
