@@ -28,7 +28,7 @@ EQUAL = 0.05  # a difference from pgbouncer that counts as none
 SHAPES_THROUGHPUT, STATE_THROUGHPUT = 0.95, 0.8  # × pgbouncer's
 FIRST_SIGHT_CPU = 1 / 3  # × that of the earlier pgbalancer
 # The workloads that must be as fast and as cheap as through pgbouncer
-WITH_STATE = ("tenants", "discard", "npgsql", "set", "set-config", "audit", "behind-pgbouncer")
+WITH_STATE = ("tenants", "discard", "npgsql", "asyncpg", "set", "set-config", "audit", "behind-pgbouncer")
 AS_PGBOUNCER = ("trigger", "function", "function-superuser", "postgis", "temporary-table", "serial", "search-paths", "full-pool")
 
 

@@ -28,6 +28,11 @@ def query(sql: str, who: str = "a") -> Step:
     return say(frontend.query(sql), who=who)
 
 
+def on_server(reset: str) -> str:
+    """pgbalancer answers DISCARD ALL and similar statements itself, unless they have a routing hint."""
+    return f"/*NO LOAD BALANCE*/ {reset}"
+
+
 def hold(target, dbname: str, steps: list[Step], parameters: dict[str, dict] | None = None, split: bool = False,
          timeout: float = 10) -> list[list[Message]]:  # fmt: skip
     """Runs the conversation; the replies of each step. A connection that is closed ends with a message of kind b"<".

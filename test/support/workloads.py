@@ -209,6 +209,7 @@ VOUCHED = replace(DYNAMIC, name="dynamic-vouched", settings={"stateless_function
 NPGSQL_RESET = (
     "SET SESSION AUTHORIZATION DEFAULT;RESET ALL;CLOSE ALL;UNLISTEN *;SELECT pg_advisory_unlock_all();DISCARD SEQUENCES;DISCARD TEMP"
 )
+ASYNCPG_RESET = "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL"
 _ORDERS = "".join(f"CREATE SCHEMA s{number}; CREATE TABLE s{number}.orders (id serial, item int);" for number in range(400))
 _AUDIT = """
     CREATE TABLE visits (item int);
@@ -221,6 +222,7 @@ _OF_APP = [
     Workload("state-tenants", _ORDERS, ("INSERT INTO s1.orders (item) VALUES (:id)",), cleanup="TRUNCATE s1.orders"),
     Workload("state-discard", _ITEMS, ("DISCARD ALL", _READ)),
     Workload("state-npgsql", _ITEMS, (NPGSQL_RESET, _READ)),
+    Workload("state-asyncpg", _ITEMS, (_READ, ASYNCPG_RESET)),
     Workload("state-set", _ITEMS, ("BEGIN", "SET statement_timeout = 5000", _READ, "COMMIT")),
     Workload("state-set-config", _ITEMS, ("BEGIN", "SELECT set_config('app.tenant', ':client_id', false)", _READ, "COMMIT")),
     Workload("state-audit", _AUDIT, ("INSERT INTO visits VALUES (:id)",), cleanup="TRUNCATE visits, visits_audit"),

@@ -2,6 +2,7 @@
 
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
+#include "sql/parsed_commands.h"
 
 #include <algorithm>
 #include <chrono>
@@ -45,7 +46,7 @@ bool request_reads_nothing(Session &session, std::string_view data) {
         const std::string_view second = until_nul(body.substr(std::min(first.size() + 1, body.size())));
         bool reads = false;
         switch (header.type) {
-        case 'Q': return reads_nothing(classify_for(session, first)->what());
+        case 'Q': return reads_nothing(classify_for(session, first)->what()) || !read_reset_commands(first).empty();
         case 'S': return true;
         case 'P':
             parsed = first;

@@ -4,6 +4,7 @@
 // session; StatementReplay replaces them with pgbalancer's names on the way to the server.
 #include "child/reads/row_limits.h"
 #include "child/server/statement_replay.h"
+#include "child/session/local_resets.h"
 #include "child/session/serving_worker.h"
 
 #include <fmt/core.h>
@@ -371,6 +372,12 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
                 return step == Step::done;
             }
         }
+        if ((statement->statement()->what().effects & kMayUnpin) != 0) [[unlikely]] {
+            if (const std::optional<size_t> taken = answer_reset_batch(session, data)) {
+                session.buffer.stream(*taken - std::min(*taken, message.size()), false); // skips the other messages
+                return *taken != 0;
+            }
+        }
         next = needs_of(session, *statement, data, message.size());
         if (next.reset == ResetCheck::wait) { // ResetCheck::refuse is no error here; a later Bind is refused
             return false;
@@ -473,6 +480,11 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     }
     StatementNeeds next;
     if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
+        if ((statement->statement()->what().effects & kMayUnpin) != 0) [[unlikely]] {
+            if (const std::optional<size_t> taken = answer_reset_batch(session, data)) {
+                return *taken;
+            }
+        }
         next = needs_of(session, *statement, data, header.total());
         // A parameter may have the name for set_config().
         const bool lacks_values =

@@ -4,6 +4,7 @@
 // it handles the same message again later. So each step must be safe to repeat.
 #include "child/session/statement.h"
 
+#include "child/session/local_resets.h"
 #include "child/session/serving_worker.h"
 #include "child/show/pooler_commands.h"
 #include "shm/shared_state.h"
@@ -31,9 +32,12 @@ bool must_yield(const Session &session, char type) {
            session.worker.pools().is_wanted(*session.server());
 }
 
-// Handles a Query that names prepared statements, is about other clients, or resets settings.
+// Handles a Query that names prepared statements, is about other clients, or resets something.
 [[gnu::cold]] Step on_rare_query(Session &session, const StatementRef &statement, uint32_t effects,
                                  std::string_view text) {
+    if ((effects & kMayUnpin) != 0 && answer_reset_query(session, text)) {
+        return Step::done;
+    }
     if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
         return Step::wait;
     }
@@ -265,7 +269,7 @@ bool Session::on_query(std::string_view message) {
                                                           std::string_view message) {
     const uint32_t effects = effects_of(*this, statement);
     sequences.note_reading(effects);
-    if ((effects & (kNamesPrepared | kAboutClients | kResets | kResetsInside)) != 0) {
+    if ((effects & (kNamesPrepared | kAboutClients | kResets | kResetsInside | kMayUnpin)) != 0) {
         if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
             return step;
         }

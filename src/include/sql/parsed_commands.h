@@ -1,7 +1,7 @@
 // parsed_commands.h: parses the commands that pgbalancer answers or acts on, for the values that a Classification
-// omits: SET, RESET and SHOW, signals to backends, and commands on whole databases. Pure.
+// omits: SET, RESET and SHOW, resets of a session, signals to backends, and commands on whole databases. Pure.
 //
-// Each read function returns nullopt unless the text is exactly one statement of its kind.
+// A read function with an optional result returns nullopt unless the text is exactly one statement of its kind.
 #pragma once
 
 #include <cstdint>
@@ -39,6 +39,22 @@ struct WaitCommand {
 std::optional<WaitCommand> read_wait_command(std::string_view sql);
 // Returns the text after the words WAIT FOR LSN, or nullopt if it does not begin with them.
 std::optional<std::string_view> wait_arguments(std::string_view sql);
+
+// A statement with which an application's pool resets a session before its next use.
+enum class ResetCommand : uint8_t {
+    discard_all,
+    discard_sequences,
+    discard_temp,
+    reset_all,
+    set_default_authorization,
+    reset_authorization,
+    deallocate_all,
+    close_all,
+    unlisten_all,
+    unlock_all, // SELECT pg_advisory_unlock_all()
+};
+// Returns a command for each statement of the text. The result is empty if the text has any other statement.
+std::vector<ResetCommand> read_reset_commands(std::string_view sql);
 
 // SELECT pg_cancel_backend(pid) or SELECT pg_terminate_backend(pid), with a constant or with $1.
 struct BackendSignal {

@@ -176,7 +176,43 @@ std::optional<Command> read_single_statement(std::string_view sql,
     return command;
 }
 
+std::optional<ResetCommand> take_reset_command(TokenReader &tokens) {
+    using enum ResetCommand;
+    if (tokens.take("discard")) {
+        return tokens.take("all")                                ? std::optional(discard_all)
+               : tokens.take("sequences")                        ? std::optional(discard_sequences)
+               : tokens.take("temp") || tokens.take("temporary") ? std::optional(discard_temp)
+                                                                 : std::nullopt;
+    }
+    if (tokens.take("select")) {
+        (void)tokens.take("pg_catalog", ".");
+        return tokens.take("pg_advisory_unlock_all", "(", ")") ? std::optional(unlock_all) : std::nullopt;
+    }
+    return tokens.take("reset", "all")                                 ? std::optional(reset_all)
+           : tokens.take("close", "all")                               ? std::optional(close_all)
+           : tokens.take("unlisten", "*")                              ? std::optional(unlisten_all)
+           : tokens.take("deallocate", "all")                          ? std::optional(deallocate_all)
+           : tokens.take("set", "session", "authorization", "default") ? std::optional(set_default_authorization)
+           : tokens.take("reset", "session", "authorization")          ? std::optional(reset_authorization)
+                                                                       : std::nullopt;
+}
+
 } // namespace
+
+std::vector<ResetCommand> read_reset_commands(std::string_view sql) {
+    std::vector<ResetCommand> commands;
+    for (TokenReader tokens(sql); !tokens.skip_space().empty();) {
+        if (tokens.take(";")) {
+            continue;
+        }
+        const std::optional<ResetCommand> command = take_reset_command(tokens);
+        if (!command || !(tokens.skip_space().empty() || tokens.take(";"))) {
+            return {};
+        }
+        commands.push_back(*command);
+    }
+    return commands;
+}
 
 std::optional<SettingCommand> read_setting_command(std::string_view sql) {
     return read_single_statement(sql, setting_command_in);

@@ -11,6 +11,7 @@ import pytest
 from support import frontend, processes
 from support.balancer import PgBalancer
 from support.catalog_queries import NEWER_SELECTS, TOO_DEEP, catalog_queries, log_entries, reporting_client, route_of
+from support.comparison import on_server
 from support.paths import postgres_major
 from support.postgres import PostgresCluster
 from support.raw_client import connected
@@ -330,13 +331,13 @@ BOUNDED_MIGRATION = [
 def assert_reads_cost_nothing(watched: Watched, reads: dict[str, tuple[str, str] | None]) -> None:
     """Each read has this route, if one is given. None is followed by a probe, or by a search for sequence values."""
     # The reader's first statement ran before the catalog was read. A search would follow whenever its connection is needed.
-    watched.reader.rows("DISCARD SEQUENCES")
+    watched.reader.rows(on_server("DISCARD SEQUENCES"))
     with watched.connect() as one, watched.connect() as other:
         for client in one, other:  # the migration's own session may have left values to search for
             client.rows("BEGIN; SELECT txid_current()")
         for client in one, other:
             client.rows("COMMIT")
-            client.rows("DISCARD SEQUENCES")  # txid_current() too may have run before the catalog was read
+            client.rows(on_server("DISCARD SEQUENCES"))  # txid_current() too may have run before the catalog was read
         before = watched.probes(), watched.sequence_searches()
         for client, (read, route) in itertools.product([one, other] * 2, reads.items()):
             assert route_of(client, read) == route or route is None, read

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from support.comparison import on_server
 from support.raw_client import connected
 from support.waiting import await_catalog, await_condition
 
@@ -47,6 +48,6 @@ def test_a_function_changed_before_the_lock_sets_for_its_caller_only(balancer, c
 def test_a_lock_at_the_first_login_does_not_hide_a_login_trigger(balancer, cluster, dbname, raw):
     cluster.primary.query(LOGIN_TRIGGER, dbname=dbname)
     with ThreadPoolExecutor() as background, locked_beyond_the_timeout(balancer, cluster, dbname):
-        first = background.submit(lambda: raw(balancer).rows("DISCARD ALL"))
+        first = background.submit(lambda: raw(balancer).rows(on_server("DISCARD ALL")))
     first.result()
     assert raw(balancer).value(TENANT) == "7"

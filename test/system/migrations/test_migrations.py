@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from support import frontend as fe
-from support.comparison import query, say
+from support.comparison import on_server, query, say
 from support.waiting import await_catalog, await_condition
 
 ITEMS = "CREATE TABLE items (id int, name varchar(20)); INSERT INTO items VALUES (7, 'seven')"
@@ -33,7 +33,7 @@ DRIVERS = {
 # What another session does with the only server connection after the migration
 OTHERS = {
     "prepares the same text": say(fe.parse("t", "SELECT * FROM items"), run("t"), who="b"),
-    "removes all statements": query("DISCARD ALL", who="b"),
+    "removes all statements": query(on_server("DISCARD ALL"), who="b"),
 }
 
 
@@ -83,7 +83,7 @@ def test_a_statement_keeps_its_parameter_types_when_its_columns_are_widened(one_
         say(fe.parse("s", insert), describe, fe.sync()),
         narrow,
         query("ALTER TABLE items ALTER id TYPE bigint, ALTER name TYPE text", who="b"),
-        *([prepare_wide, wide] if other == "prepares the same text" else [query("DISCARD ALL", who="b"), narrow, prepare_wide]),
+        *([prepare_wide, wide] if other == "prepares the same text" else [OTHERS[other], narrow, prepare_wide]),
         *[narrow, wide] * 2,
         say(fe.describe_statement("s"), fe.sync()),
         query("SELECT sum(id) FROM items"),

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from support import frontend as fe
-from support.comparison import hold, kinds, query, say
+from support.comparison import hold, kinds, on_server, query, say
 from support.paths import postgres_major
 from support.raw_client import RawClient, connected
 
@@ -533,7 +533,10 @@ def test_invalid_encoding_in_text_and_values(target, same):
 # Commands that reach protocol-level statements
 
 
-@pytest.mark.parametrize("command", ["DISCARD ALL", "DEALLOCATE ALL", "DEALLOCATE s", "DISCARD PLANS", "CLOSE ALL"])
+REMOVALS = ["DISCARD ALL", "DEALLOCATE ALL"]
+
+
+@pytest.mark.parametrize("command", [*REMOVALS, *map(on_server, REMOVALS), "DEALLOCATE s", "DISCARD PLANS", "CLOSE ALL"])
 def test_sql_that_ends_prepared_statements(target, same, command):
     same(
         target,
@@ -573,11 +576,12 @@ def test_sql_execute_of_a_protocol_statement(target, same):
     assert replies[1][1].values == [b"42"]
 
 
-def test_protocol_deallocate_through_the_extended_protocol(target, same):
+@pytest.mark.parametrize("command", ["DEALLOCATE ALL", on_server("DEALLOCATE ALL")])
+def test_protocol_deallocate_through_the_extended_protocol(target, same, command):
     same(
         target,
         say(fe.parse("s", "SELECT 1"), fe.sync()),
-        say(fe.extended("DEALLOCATE ALL"), fe.sync()),
+        say(fe.extended(command), fe.sync()),
         say(fe.bind("", "s"), fe.execute(), fe.sync()),
     )
 

@@ -7,7 +7,7 @@ import pytest
 
 from support import frontend as fe
 from support.balancer import PgBalancer
-from support.comparison import kinds, query, say
+from support.comparison import kinds, on_server, query, say
 from support.raw_client import connected
 from support.waiting import await_catalog
 
@@ -104,7 +104,7 @@ LITERALS = {
 def test_a_literal_keeps_its_meaning_when_the_session_changes_a_setting(one_server, same, change):
     """Each DEALLOCATE ALL makes the server connection parse the text again. The session's own setting must survive that."""
     select = f"SELECT {LITERALS[change]}, current_setting('{change.split()[0]}')"
-    forget = query("DEALLOCATE ALL", who="b")
+    forget = query(on_server("DEALLOCATE ALL"), who="b")
     same(
         one_server,
         say(fe.parse("s", select), fe.sync()),
@@ -145,7 +145,7 @@ def random_steps_with_literals(chance: random.Random, who: str, prepared: set[st
             ["BEGIN; SAVEPOINT s", f"SET {change}", execute, "ROLLBACK TO s", execute, "COMMIT"],
         ]
     )
-    forget = [query("DEALLOCATE ALL", who="forgets")] * chance.randrange(2)
+    forget = [query(on_server("DEALLOCATE ALL"), who="forgets")] * chance.randrange(2)
     return forget + [query(text, who=who) if isinstance(text, str) else text for text in [*texts, f"SHOW {setting}"]]
 
 
@@ -175,7 +175,7 @@ def test_a_set_that_is_parsed_again_takes_no_snapshot(one_server, same):
         one_server,
         say(fe.parse("s", "SET LOCAL app.name = 'José'"), fe.sync()),
         query("SET TimeZone = 'Asia/Tokyo'"),
-        query("DEALLOCATE ALL", who="b"),
+        query(on_server("DEALLOCATE ALL"), who="b"),
         *[query("BEGIN"), say(run("s"), fe.sync()), query("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), query("COMMIT")],
     )
 
@@ -188,7 +188,7 @@ def test_a_statement_is_parsed_again_for_a_role_that_may_not_call_set_config(mak
     await_catalog(client, "items")
     client.ask(fe.parse("s", "SELECT 'text'") + fe.sync())
     client.rows("SET TimeZone = 'Asia/Tokyo'")
-    other.rows("DEALLOCATE ALL")
+    other.rows(on_server("DEALLOCATE ALL"))
     assert shown(client.ask(run("s") + fe.sync())) == [b"text"]
 
 
@@ -251,7 +251,7 @@ def test_what_a_statement_means_in_a_changed_transaction_is_no_others_matter(mod
 
 REPARSED = {
     "after ANALYZE": [query("ANALYZE place", who="c")],
-    "where the connection lacks it": [query("DEALLOCATE ALL", who="c")],
+    "where the connection lacks it": [query(on_server("DEALLOCATE ALL"), who="c")],
 }
 
 
@@ -324,22 +324,23 @@ def test_changed_shape_is_an_error_not_wrong_bytes_after_a_hand_over(one_server,
         say(fe.parse("s", "SELECT id FROM items"), fe.describe_statement("s"), fe.sync(), who="a"),
         say(fe.bind("", "s", [], [], [1]), fe.execute(), fe.sync(), who="a"),
         query("ALTER TABLE items ALTER id TYPE bigint", who="b"),
-        query("DISCARD ALL", who="b"),
+        query(on_server("DISCARD ALL"), who="b"),
         say(fe.bind("", "s", [], [], [1]), fe.execute(), fe.sync(), who="a"),
         setup="CREATE TABLE items AS SELECT 7 AS id",
     )
     assert replies[1][1].values == [b"\0\0\0\7"] and replies[4][0].sqlstate == "0A000"
 
 
-def test_deallocate_all_of_one_client_spares_the_other(one_server, same):
+@pytest.mark.parametrize("place", [str, on_server], ids=["in the worker", "on the server"])
+def test_deallocate_all_of_one_client_spares_the_other(one_server, same, place):
     replies = same(
         one_server,
         say(fe.parse("s", "SELECT 'a'"), fe.sync(), who="a"),
         say(fe.parse("s", "SELECT 'b'"), fe.sync(), who="b"),
-        query("DEALLOCATE ALL", who="a"),
+        query(place("DEALLOCATE ALL"), who="a"),
         say(run("s"), fe.sync(), who="b"),
         say(run("s"), fe.sync(), who="a"),
-        query("DISCARD ALL", who="b"),
+        query(place("DISCARD ALL"), who="b"),
         say(run("s"), fe.sync(), who="b"),
     )
     assert [kinds(replies[i]) for i in (3, 4, 6)] == ["2TDCZ", "EZ", "EZ"]
@@ -482,7 +483,7 @@ def test_a_statement_bound_in_a_batch_that_failed_and_in_the_next(one_server, sa
         one_server,
         say(fe.parse("s", "SELECT 'named'"), fe.parse("", "SELECT 'unnamed'"), fe.sync()),
         query("SET work_mem = '5MB'", who="b"),
-        query("DISCARD ALL", who="b"),
+        query(on_server("DISCARD ALL"), who="b"),
         say(fe.parse("", "SELECT 'unnamed of b'"), fe.sync(), who="b"),
         say(fe.execute("nobody"), run("s"), fe.sync(), run("s"), fe.sync()),
         say(),
@@ -697,7 +698,7 @@ def test_a_statement_of_a_batch_sent_before_the_last_one_failed(one_server, same
     replies = same(
         one_server,
         say(fe.parse("mine", "SELECT 'mine'"), fe.sync(), who="a"),
-        query("DISCARD ALL", who="b"),
+        query(on_server("DISCARD ALL"), who="b"),
         say(failing, using, who="a"),
         say(until="Z", who="a"),
         say(using, who="a"),

@@ -15,6 +15,7 @@ from support.postgres import PostgresCluster, postgres_program
 from support.raw_client import ConnectionClosed, cancel, connected
 from support.rest_client import RestClient
 from support.waiting import await_condition
+from support.workloads import ASYNCPG_RESET, NPGSQL_RESET
 
 pytestmark = pytest.mark.pooler_only
 
@@ -235,6 +236,8 @@ def test_only_statements_that_read_nothing_pass_a_lagging_standby(start, trio, l
     for request in requests:
         session.send(request, fe.query(COUNTER))
         assert [answer_in(session.receive_ready()) for _ in range(2)] == [[], ["57P03"]], request
+    for reset in ASYNCPG_RESET, NPGSQL_RESET:
+        assert (session.rows(reset), answer(session, COUNTER)) == ([[b""]], ["57P03"])
     setting = "SET work_mem = 7168"
     assert answer(session, f"{setting}; {COUNTER}") == ["57P03"]
     assert answer_in(session.ask(fe.extended(setting), fe.extended(COUNTER), fe.sync())) == ["57P03"]

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from support import frontend as fe
+from support.comparison import on_server
 from support.listeners import leased_connections
 from support.paths import postgres_major
 from support.postgres import USERS
@@ -212,7 +213,7 @@ def test_a_stopped_server_process_does_not_hide_a_new_function(make_balancer, cl
                 client.query(statement)
         pid = int(caller.value("SELECT pg_backend_pid()"))
         for client in other, caller:
-            client.query("DISCARD SEQUENCES")  # otherwise the client would wait for its sequence values
+            client.query(on_server("DISCARD SEQUENCES"))  # otherwise the client would wait for its sequence values
         os.kill(pid, signal.SIGSTOP)
         try:
             maker.query(ENTER)

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from support import frontend as fe
-from support.comparison import hold, kinds, query, say
+from support.comparison import hold, kinds, on_server, query, say
 from support.paths import postgres_major
 from support.raw_client import RawClient, connected
 
@@ -183,7 +183,7 @@ def test_a_batch(agrees, reset):
     )
 
 
-@pytest.mark.parametrize("reset", ["RESET work_mem", "RESET ALL"])
+@pytest.mark.parametrize("reset", ["RESET work_mem", "RESET ALL", on_server("RESET ALL")])
 @pytest.mark.parametrize("split", [False, True])
 def test_a_reset_alone_needs_nothing_special(agrees, reset, split):
     agrees(

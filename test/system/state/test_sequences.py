@@ -9,7 +9,7 @@ from support import frontend as fe
 from support import processes
 from support.backend import sqlstates
 from support.balancer import PgBalancer
-from support.comparison import query, say
+from support.comparison import on_server, query, say
 from support.raw_client import cancel, connected
 from support.waiting import await_catalog, await_condition
 
@@ -151,7 +151,9 @@ DISCARDS = {
         say(fe.query("CLOSE ALL; COPY lines FROM STDIN"), until="G"),
         say(fe.copy_done(), fe.query(ASK)), say(),
     ],
+    "alone on the server": [query(on_server("DISCARD SEQUENCES")), query(ASK)],
     "all": [query("DISCARD ALL")],
+    "all on the server": [query(on_server("DISCARD ALL"))],
     "all in a transaction": [query("BEGIN"), query("INSERT INTO serials (a) VALUES (3)"), query("DISCARD ALL"), query("ROLLBACK")],
 }
 
@@ -632,7 +634,7 @@ def test_currval_and_lastval_that_the_statements_text_does_not_show(one_server, 
             client.query("BEGIN")
             client.query("SELECT count(*) FROM lines")
         told = [m for sql in HIDDEN_QUESTIONS[hidden] for m in client.ask(send(sql.format(question)))]
-        for undo in "ROLLBACK", "DEALLOCATE ALL", AS_BEFORE:
+        for undo in "ROLLBACK", on_server("DEALLOCATE ALL"), AS_BEFORE:
             client.query(undo)
         return sqlstates(told) or [m.values for m in told if m.kind == b"D"][-1]
 

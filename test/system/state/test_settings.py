@@ -7,7 +7,7 @@ them sees must be the same.
 import pytest
 
 from support import frontend as fe
-from support.comparison import query, say
+from support.comparison import on_server, query, say
 from support.raw_client import RawClient, connected
 
 
@@ -261,7 +261,10 @@ def test_session_characteristics(one_server, same):
     )
 
 
-@pytest.mark.parametrize("command", ["RESET ALL", "DISCARD ALL", "RESET SESSION AUTHORIZATION", "DISCARD PLANS", "DISCARD TEMP"])
+RESETS = ["RESET ALL", "DISCARD ALL", on_server("RESET ALL"), on_server("DISCARD ALL")]
+
+
+@pytest.mark.parametrize("command", [*RESETS, "RESET SESSION AUTHORIZATION", "DISCARD PLANS", "DISCARD TEMP"])
 def test_commands_that_restore_startup_values(one_server, same, command):
     parameters = {
         "a": {"application_name": "app a", "DateStyle": "German", "search_path": "startup_path", "options": "-c work_mem=7MB"},
@@ -495,7 +498,7 @@ def test_several_changes_are_reported_in_order(one_server, same):
     assert [m.kind for m in replies[-1]].count(b"S") == 2
 
 
-@pytest.mark.parametrize("reset", ["RESET ALL", "DISCARD ALL"])
+@pytest.mark.parametrize("reset", RESETS)
 def test_a_reset_is_reported_in_order_on_a_connection_that_another_session_has_used(one_server, same, reset):
     """The first statement gives both sessions a connection with their startup settings. Only TimeZone differs there."""
     steps = [query("RESET ALL; SELECT 1", who=who) for who in "ab"]
@@ -504,7 +507,7 @@ def test_a_reset_is_reported_in_order_on_a_connection_that_another_session_has_u
     assert [m.kind for m in replies[-1]].count(b"S") == 2
 
 
-@pytest.mark.parametrize("reset", ["RESET ALL", "DISCARD ALL"])
+@pytest.mark.parametrize("reset", RESETS)
 def test_a_restored_startup_setting_is_reported_in_order(one_server, same, reset):
     steps = [query("SET DateStyle = German"), query("SET TimeZone = 'UTC'"), query(reset)]
     replies = same(one_server, *steps, parameters={"a": {"TimeZone": "Asia/Tokyo"}})

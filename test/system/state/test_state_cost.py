@@ -12,7 +12,7 @@ from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.server_logs import ServerLogs, is_replayed_set
 from support.waiting import await_condition
-from support.workloads import NPGSQL_RESET
+from support.workloads import ASYNCPG_RESET, NPGSQL_RESET
 
 pytestmark = pytest.mark.pooler_only
 
@@ -43,7 +43,7 @@ ROUNDS = {
     "INSERT by a local search path": (queries("BEGIN; SET LOCAL search_path = s3; INSERT INTO orders (n) VALUES (1); COMMIT"), 2),
     "DISCARD ALL": (queries("DISCARD ALL", "SELECT 1"), 0),
     "Npgsql's reset": (queries(NPGSQL_RESET, "SELECT 1"), 0),
-    "asyncpg's reset": (queries("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;", "SELECT 1"), 0),
+    "asyncpg's reset": (queries(ASYNCPG_RESET, "SELECT 1"), 0),
     "SET in a transaction": (queries("BEGIN", "SET statement_timeout = 5000", "SELECT 1", "COMMIT"), 0),
     "SET that is rolled back": (queries("BEGIN", "SET statement_timeout = 5000", "ROLLBACK"), 0),
     "SET and RESET of a custom setting": (queries("BEGIN", "SET app.tenant = 1", "RESET app.tenant", "COMMIT"), 1),

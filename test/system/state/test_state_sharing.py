@@ -8,6 +8,7 @@ import pytest
 
 from support import frontend as fe
 from support.backend import sqlstates
+from support.comparison import on_server
 from support.paths import postgres_major
 from support.raw_client import connected
 from support.server_logs import ServerLogs
@@ -36,7 +37,7 @@ def test_a_large_parse_leaves_no_pin(single_server_balancer, raw, name, rows):
     assert len(sql) > 256 * 1024
     assert sqlstates(client.ask(fe.parse(name, sql) + fe.describe_statement(name) + fe.sync())) == []
     for inserted in "12000", "24000":
-        other.rows("DEALLOCATE ALL")
+        other.rows(on_server("DEALLOCATE ALL"))
         assert sqlstates(client.ask(fe.bind("", name, [b"1"] * 12000) + fe.execute() + fe.sync())) == []
         assert other.value("SELECT count(*) FROM wide") == inserted
 

@@ -4,6 +4,7 @@
 
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "unit/test.h"
 
@@ -17,6 +18,36 @@ std::string read(std::string_view sql) {
     static constexpr const char *kDoes[] = {"set", "reset", "show"};
     return std::string(command->tag) + (command->local ? " local " : " ") +
            kDoes[static_cast<size_t>(command->action)] + " " + command->name + "=" + command->value;
+}
+
+TEST(a_text_is_a_reset_only_if_all_its_statements_are) {
+    using enum ResetCommand;
+    const std::pair<const char *, std::vector<ResetCommand>> cases[] = {
+        {"DISCARD ALL", {discard_all}},
+        {"discard temp;Discard/**/Temporary;;DISCARD SEQUENCES; -- end",
+         {discard_temp, discard_temp, discard_sequences}},
+        {"SELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;",
+         {unlock_all, close_all, unlisten_all, reset_all}},
+        {"SET SESSION AUTHORIZATION DEFAULT; RESET SESSION AUTHORIZATION; DEALLOCATE ALL",
+         {set_default_authorization, reset_authorization, deallocate_all}},
+        {"select pg_catalog . pg_advisory_unlock_all ( )", {unlock_all}},
+        {"", {}},
+        {"DISCARD PLANS", {}},
+        {"DISCARD ALL; SELECT 1", {}},
+        {"RESET ALL CLOSE ALL", {}},
+        {"RESET ALL /* open", {}},
+        {"RESET all.x", {}},
+        {"CLOSE all_rows", {}},
+        {"CLOSE all$", {}},
+        {"CLOSE \"all\"", {}},
+        {"UNLISTEN news", {}},
+        {"SELECT pg_advisory_unlock_all() FROM t", {}},
+        {"SELECT other.pg_advisory_unlock_all()", {}},
+    };
+    for (const auto &[sql, expected] : cases) {
+        const bool is_right = read_reset_commands(sql) == expected;
+        assert_string_equal(is_right ? sql : "wrong", sql);
+    }
 }
 
 TEST(every_spelling_of_set_is_parsed) {
