@@ -17,6 +17,8 @@ DATABASE = "routing_table"
 BEGINS, TABLE = routing_table.read()
 ROWS = [row for row in TABLE if row.configuration == "-" and (row.session == "-" or row.session in BEGINS)]
 NODES = {"primary": [{0}], "standby": [{1}, {2}], "1": [{1}], "2": [{2}]}
+# The table says where these go if a server must run them. In a new session, none does.
+RESETS = {"SELECT pg_advisory_unlock_all()", "RESET ALL", "DISCARD ALL", "DISCARD TEMP", "UNLISTEN *", "DEALLOCATE ALL", "CLOSE ALL"}
 
 
 @pytest.fixture(scope="module")
@@ -87,7 +89,7 @@ def test_rows_run_where_the_table_says(balancer, trio):
         if errors:
             # What the server's parser refuses is in no log as a statement; what fails on a standby is tried on the primary.
             nodes = {0} if not nodes else nodes - {0} or {0}
-        if nodes not in NODES[row.node]:
+        if nodes not in ([set()] if row.session == "-" and RESETS.issuperset(row.statements) else NODES[row.node]):
             wrong.append(f"{row.line}: {row.statements} [{row.session}] {row.node}, not {nodes}; {[e.fields['M'] for e in errors]}")
     assert not wrong, "\n".join(wrong)
     assert len(ran) >= 400
