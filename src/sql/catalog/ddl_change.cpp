@@ -37,11 +37,49 @@ constexpr PgQuery__AlterTableType kPlainAlterations[] = {
     PG_QUERY__ALTER_TABLE_TYPE__AT_ForceRowSecurity,  PG_QUERY__ALTER_TABLE_TYPE__AT_NoForceRowSecurity,
 };
 
-// These extensions define only types, operators, index methods and functions that use no table. Their scripts change no
-// other object. Only set_limit() of pg_trgm leaves state in a session.
+// These extensions define only types, operators, index methods and functions. Their scripts change no other object.
+// Only set_limit() of pg_trgm leaves state that a probe must know of.
 constexpr std::string_view kPlainExtensions[] = {
-    "bloom", "btree_gin",   "btree_gist", "citext",   "cube", "earthdistance", "fuzzystrmatch", "hstore", "intarray",
-    "ltree", "moddatetime", "pg_trgm",    "pgcrypto", "seg",  "unaccent",      "uuid-ossp",     "vector",
+    "amcheck",
+    "autoinc",
+    "bloom",
+    "btree_gin",
+    "btree_gist",
+    "citext",
+    "cube",
+    "dict_int",
+    "dict_xsyn",
+    "earthdistance",
+    "file_fdw",
+    "fuzzystrmatch",
+    "hstore",
+    "insert_username",
+    "intagg",
+    "intarray",
+    "lo",
+    "ltree",
+    "moddatetime",
+    "pageinspect",
+    "pg_freespacemap",
+    "pg_prewarm",
+    "pg_trgm",
+    "pg_visibility",
+    "pg_walinspect",
+    "pgcrypto",
+    "pgrowlocks",
+    "pgstattuple",
+    "postgres_fdw",
+    "refint",
+    "seg",
+    "sslinfo",
+    "tablefunc",
+    "tcn",
+    "tsm_system_rows",
+    "tsm_system_time",
+    "unaccent",
+    "uuid-ossp",
+    "vector",
+    "xml2",
 };
 
 bool is_relation(PgQuery__ObjectType type) {
