@@ -700,9 +700,9 @@ constexpr Parameter kTable[] = {
      "disables tracking."},
     with_default("60s",
     {"relcache_expire", behaviour, seconds(&Config::relcache_expire, 0ms, kLongest), kReload,
-     "How long pgbalancer caches system catalog information.",
-     "DDL through pgbalancer refreshes the cache. Until the cache expires, pgbalancer might miss DDL run directly on the server or "
-     "inside a function. However, changes to functions, triggers, views and policies are noticed within ten seconds. 0 disables expiry."}),
+     "Longest time between two checks for DDL that was run directly on the server.",
+     "A database in use is checked once a second, and less often if it has many thousands of tables. The system catalogs are read "
+     "again only if they have changed. 0 sets no limit."}),
 
     // --- pgbouncer's behaviour; see kIniDefaults ---
     {"pgbouncer_messages", pgbouncer_behaviour, BoolType{&Config::pgbouncer_messages}, kReload,

@@ -123,6 +123,20 @@ void SnapshotRingShm::release(uint64_t position) {
     }
 }
 
+// A slot is never freed, so a key always leads to the same one.
+CatalogVersionShm &SharedState::catalog_version(uint64_t key) const {
+    constexpr uint64_t kWays = 8; // slots that one key may use
+    CatalogVersionShm *versions = table<CatalogVersionShm>(layout_.catalog_versions);
+    for (uint64_t way = 0; way < kWays; way++) {
+        CatalogVersionShm &version = versions[(key + way) % kCatalogVersions];
+        uint64_t owner = version.database.load();
+        if ((owner == 0 && version.database.compare_exchange_strong(owner, key)) || owner == key) {
+            return version;
+        }
+    }
+    return versions[key % kCatalogVersions];
+}
+
 // Each millisecond of query time uses up kCatalogTimeShare milliseconds of the budget's clock. Queries may exceed the
 // budget by kCatalogCreditMs of query time, so that the workers need not wait for each other after one migration.
 bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {

@@ -82,7 +82,7 @@ def query_costs(servers: Servers, tables: list[int], functions: list[int], progr
 
 
 def _core_share(servers: Servers, databases: list[str], seconds: int, beside: Beside | None, expire: int = 0) -> dict:
-    """`expire` is relcache_expire. The load runs for a while first: facts begin to expire, and the catalog queries use up their credit."""
+    """`expire` is relcache_expire. The load runs for a while first, so that the catalog queries use up their credit."""
     primary, standby = servers.cluster.servers
     others = [beside.dbname] if beside else databases[:1]
     with servers.balancer(relcache_expire=expire) as balancer, readers_of(balancer, others), readers_of(balancer, databases) as readers:

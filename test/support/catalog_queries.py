@@ -10,6 +10,8 @@ from .raw_client import RawClient, connected
 # The second one finds the query of earlier versions, so that they can be compared with this one.
 _SIGNS = ("/* pgbalancer: catalog */", "WITH RECURSIVE keeping")
 
+CATALOG_QUERY = _SIGNS[0].encode()  # for a HoldingProxy
+
 # The value 1, nested more deeply than pgbalancer parses. Every PostgreSQL reads it.
 TOO_DEEP = "(" * 300 + "1" + ")" * 300
 
@@ -25,6 +27,11 @@ def is_catalog_query(text: str) -> bool:
     return any(sign in text for sign in _SIGNS)
 
 
+def is_catalog_check(text: str) -> bool:
+    """A prepared check has two such statements. The catalog query begins like a check."""
+    return "SELECT 'functions'" in text and not is_catalog_query(text)
+
+
 def log_entries(log: str) -> list[tuple[str, str, str]]:
     """User, database and text of the sessions' messages of level LOG. The text includes DETAIL and STATEMENT."""
     parts = re.split(r"^\d[^\[\n]*\[\d+\] (?:(\w+)@(\w+)/.*? )?LOG:  ", log, flags=re.MULTILINE)
@@ -34,6 +41,11 @@ def log_entries(log: str) -> list[tuple[str, str, str]]:
 def catalog_queries(server: PostgresServer) -> Counter[str]:
     """How many catalog queries the server has been sent in each database. It must have log_statement = all."""
     return Counter(database for _, database, text in log_entries(server.log_text()) if is_catalog_query(text))
+
+
+def catalog_checks(server: PostgresServer) -> Counter[str]:
+    """Likewise for the checks of the catalog's digest."""
+    return Counter(database for _, database, text in log_entries(server.log_text()) if is_catalog_check(text) and "pg_trigger" in text)
 
 
 def reporting_client(balancer: PgBalancer, dbname: str, timeout: float = 30) -> RawClient:

@@ -32,14 +32,23 @@ class HoldingProxy:
         self._server_port = server_port
         self._listener = socket.create_server((HOST, 0))
         self.port: int = self._listener.getsockname()[1]
+        self.backends = [(HOST, self.port)]
         self._links: list[_Link] = []
         self._signs: tuple[bytes, ...] = ()
+        self._lasting_sign = b""
         self._released = threading.Event()
         threading.Thread(target=self._accept, daemon=True).start()
 
     def hold(self, *signs: bytes) -> None:
         """The next request that contains all `signs` reaches the server, but its connection gets no answer until release()."""
         self._signs = signs
+
+    def hold_all(self, sign: bytes) -> None:
+        """Like hold(), for each request with this sign."""
+        self._lasting_sign = sign
+
+    def is_holding(self) -> bool:
+        return any(link.is_held for link in self._links)
 
     def await_held(self) -> None:
         await_condition(lambda: not self._signs, what=f"a request with {self._signs}")
@@ -84,6 +93,7 @@ class HoldingProxy:
                     signs = self._signs
                     if signs and not link.is_spared and all(sign in data for sign in signs):
                         link.is_held, self._signs = True, ()
+                    link.is_held |= self._lasting_sign != b"" and self._lasting_sign in data
                     link.used_at = time.monotonic()
                     server.sendall(data)
             with suppress(OSError):

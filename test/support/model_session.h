@@ -66,12 +66,17 @@ class ModelSession {
         return text.starts_with(query.substr(query.starts_with('\n') ? 1 : 0));
     }
     // The catalog query, or the check of its digest.
-    static bool is_catalog_query(std::string_view text) { return begins_like(text, catalog_digest_query()); }
+    static bool is_catalog_query(std::string_view text) {
+        return begins_like(text, catalog_digest_query()) || std::ranges::count(catalog_digest_batch(), text) != 0;
+    }
     static bool is_probe(std::string_view text) {
         static const std::vector<std::string> none;
-        static const std::string plain = probe_query({.custom_settings = none});
-        static const std::string with_grants = probe_query({.custom_settings = none, .has_setting_grants = true});
-        return begins_like(text, plain) || begins_like(text, with_grants);
+        const auto make = [](bool has_grants, bool has_temp_schema) {
+            return probe_query(
+                {.custom_settings = none, .has_setting_grants = has_grants, .has_temp_schema = has_temp_schema});
+        };
+        static const std::array probes{make(false, false), make(false, true), make(true, false), make(true, true)};
+        return std::ranges::any_of(probes, [text](const std::string &probe) { return begins_like(text, probe); });
     }
     static bool leaves_transaction(std::string_view text) {
         const StatementKind kind = classify(text)->what().kind;
@@ -441,7 +446,8 @@ class ModelSession {
             }
         };
         say(!now_.channels.empty(), "listen");
-        say(!now_.temporary.empty(), "temp");
+        say(!now_.temporary.empty() && query.find("pg_depend") != std::string_view::npos, "temp");
+        say(!now_.temporary.empty(), "temp schema");
         say(std::any_of(now_.cursors.begin(), now_.cursors.end(), [](const auto &c) { return c.second; }), "cursor");
         say(std::any_of(statements.begin(), statements.end(), [](const auto &s) { return s.second.from_sql; }),
             "prepared");

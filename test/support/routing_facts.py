@@ -18,7 +18,7 @@ OBJECT = re.compile(r"([fotrw])(\d+)")
 def catalog_query() -> str:
     source = (ROOT / "src/sql/catalog/catalog_queries.cpp").read_text()
     parts = dict(re.findall(r'std::string_view (k\w+) = R"sql\((.*?)\)sql"', source, re.DOTALL))
-    return parts["kDigestQuery"] + parts["kCatalogQuery"]
+    return parts["kSettings"] + parts["kDigestQuery"] + parts["kCatalogQuery"]
 
 
 def catalog_rows(connection) -> list[tuple]:

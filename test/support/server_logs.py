@@ -2,7 +2,7 @@
 
 import re
 
-from .catalog_queries import is_catalog_query, log_entries
+from .catalog_queries import is_catalog_check, log_entries
 from .postgres import PostgresCluster
 
 # The server puts a tab before each further line of a statement.
@@ -16,11 +16,6 @@ def is_replayed_set(text: str) -> bool:
     return _SETS.fullmatch(text) is not None
 
 
-def _is_function_check(text: str) -> bool:
-    """The catalog query begins with the same statement."""
-    return "SELECT 'functions'" in text and not is_catalog_query(text)
-
-
 class ServerLogs:
     """Shows what is logged after its construction."""
 
@@ -28,17 +23,20 @@ class ServerLogs:
         self._dbname = dbname
         self._begins = {server: len(server.log_text()) for server in cluster.servers}
 
+    def text(self) -> str:
+        """All messages, also errors and those of other databases."""
+        return "".join(server.log_text()[begin:] for server, begin in self._begins.items())
+
     def _messages(self) -> list[str]:
-        logs = [server.log_text()[begin:] for server, begin in self._begins.items()]
-        return [text for log in logs for _, database, text in log_entries(log) if database == self._dbname]
+        return [text for _, database, text in log_entries(self.text()) if database == self._dbname]
 
     def statements(self) -> list[str]:
         """The text of each Query and Execute. The servers must have log_statement = all.
 
-        Checks that depend on time are left out: the function check by its text, and health checks because they use another database.
+        Checks that depend on time are left out: the check of the catalog by its text, and health checks because they use another database.
         """
         texts = [found[1].strip() for message in self._messages() if (found := _STATEMENT.match(message))]
-        return [text for text in texts if not _is_function_check(text)]
+        return [text for text in texts if not is_catalog_check(text)]
 
     def count(self, text: str) -> int:
         return sum(text in message for message in self._messages())

@@ -18,6 +18,7 @@ from support.balancer import DIRECT, Direct, PgBalancer
 from support.bouncer import ORACLE, Bouncer
 from support.encrypted_server import EncryptedServer
 from support.guarded_cluster import GuardedCluster
+from support.holding_proxy import HoldingProxy
 from support.incident import Incident
 from support.installation import Installation
 from support.lab import namespaces
@@ -212,6 +213,13 @@ def make_balancer(session_directory, cluster):
     yield make
     for balancer in made:
         balancer.stop()
+
+
+@pytest.fixture
+def proxy(cluster):
+    """A HoldingProxy in front of the primary. Give make_balancer() its `backends`."""
+    with contextlib.closing(HoldingProxy(cluster.primary.port)) as made:
+        yield made
 
 
 @pytest.fixture

@@ -51,9 +51,24 @@ Awaited awaited_for_probe(Session &session) {
         !session.worker.pools().is_source_of_facts(*session.server())) {
         return Awaited::nothing;
     }
-    session.worker.pools().follow_catalog(session.database());
-    const Awaited awaited = awaited_for_any_code(session.database(), *pending);
-    return awaited == Awaited::nothing || has_run_only_known_code(session) ? Awaited::nothing : awaited;
+    Database &known = session.database();
+    session.worker.pools().follow_catalog(known);
+    const Awaited awaited = awaited_for_any_code(known, *pending);
+    ServerConnection &server = *session.server();
+    if (known.is_expired() && known.facts.loaded()) {
+        server.reset_before_next_lease(); // changed code may have made a setting that the probe does not ask for
+    }
+    if (awaited == Awaited::nothing || has_run_only_known_code(session)) {
+        return Awaited::nothing;
+    }
+    if (awaited == Awaited::commit || !known.is_locked(session.worker.now_ms())) {
+        return awaited;
+    }
+    server.reset_before_next_lease();
+    if (pending->opaque_names.has_code() && !server.keeps_locks()) {
+        server.mark_stale(); // a new function may have left state that no reset removes
+    }
+    return Awaited::nothing;
 }
 
 uint32_t CatalogWaits::at_boundary(Session &session, uint32_t effects) {

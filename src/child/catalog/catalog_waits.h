@@ -4,6 +4,7 @@
 // the new code is pinned (kPinnedByCatalog) and goes on. It is probed and unpinned when the snapshot has come. A
 // session waits for the snapshot itself only after its own DDL, or if the pin has lasted long and is in the way.
 // Other sessions are probed at once: the marks of the DDL show that their statements cannot reach the new code.
+// So are all sessions if the catalog stays locked. Their connections are then reset or closed after the lease.
 //
 // One object per worker; nothing blocks.
 #pragma once

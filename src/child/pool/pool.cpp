@@ -40,7 +40,8 @@ Pools::~Pools() { close_all(); }
 
 // Starts a query of the pool if one must run before a connection from the idle list is lent. Returns true if it did.
 inline bool Pools::needs_work_before_lease(ServerConnection &server, const Borrower &waiter) {
-    return save_sequences(server, &waiter) || (server.inspection().next_ms == 0 && inspect(server)) ||
+    return save_sequences(server, &waiter) ||
+           (worker_.now_ms() - Database::kCheckGraceMs >= server.inspection().next_ms && inspect(server)) ||
            (worker_.now_ms() - server.idle_since_ms() >= check_after_ms_ && check_server(server));
 }
 
@@ -315,7 +316,6 @@ void Pools::tick(int64_t now_ms) {
     replacements_.replace_postponed();
     count_held();
     watch_use(now_ms);
-    inspect_idle(now_ms);
     watch_catalogs(now_ms);
     forget_unused();
     publish_counts();

@@ -350,6 +350,10 @@ class Pools {
     void read_catalog(ServerConnection &server, OwnReceiver receiver);
     void on_catalog_read(ServerConnection &server, const OwnAnswer &answer, CatalogReader &reader, int64_t sent_us);
     void use_idle_for_facts(ServerConnection &server);
+    Subpool *subpool_for_check(ServerConnection &server);
+    bool confirm_facts(ServerConnection &server, int64_t &due_ms);
+    void send_check(ServerConnection &server);
+    void end_check(ServerConnection &server, uint64_t stamp, bool is_lost);
     void watch_catalogs(int64_t now_ms);
     void renew_after_change(const Database &known, const Database::News &news);
 
@@ -359,10 +363,10 @@ class Pools {
     [[gnu::cold]] bool check_server(ServerConnection &server);
     void begin_inspection(ServerConnection &server, OwnRequest request,
                           void (Pools::*receiver)(ServerConnection &, OwnAnswer &));
-    void on_inspected(ServerConnection &server, OwnAnswer &answer);
+    void on_login_probed(ServerConnection &server, OwnAnswer &answer);
     void on_connect_query(ServerConnection &server, OwnAnswer &answer);
     void on_server_checked(ServerConnection &server, OwnAnswer &answer);
-    void inspect_idle(int64_t now_ms);
+    void probe_login(ServerConnection &server);
 
     Worker &worker_;
     Borrowers &borrowers_;

@@ -1,5 +1,5 @@
-// pool_catalog.cpp: reading a database's catalog on one of the pool's server connections, and what a new snapshot means
-// for the other connections. Database (../state/database.h) decides when to read.
+// pool_catalog.cpp: checking and reading a database's catalog on one of the pool's server connections, and what a new
+// snapshot means for the other connections. Database (../state/database.h) decides when to check and to read.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -8,11 +8,16 @@
 #include "common/text.h"
 
 #include <algorithm>
+#include <chrono>
 #include <utility>
 
 namespace pgbalancer {
 
 namespace {
+
+constexpr std::chrono::milliseconds kCheckPollTime{2};
+
+bool is_lock_timeout(const Error &error) { return error.sqlstate == "55P03"; }
 
 // Returns a hash of the parameters that a snapshot depends on.
 uint64_t snapshot_rules(const Config &config) {
@@ -124,8 +129,10 @@ void Pools::on_catalog_read(ServerConnection &server, const OwnAnswer &answer, C
     const bool is_refused =
         counts && note_outcome(server, answer.is_lost ? Refusable::digest : Refusable::catalog, answer.error);
     if (answer.error) {
-        known.abandon_read(worker_.now_ms(), !answer.is_lost);
-        if (!is_refused && !answer.is_lost) {
+        using enum Database::ReadFailure;
+        const auto failure = answer.is_lost ? none : is_lock_timeout(*answer.error) ? locked : other;
+        known.abandon_read(worker_.now_ms(), failure);
+        if (!is_refused && failure == other) {
             log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", known.name(),
                    answer.error->message);
         }
@@ -138,14 +145,112 @@ void Pools::on_catalog_read(ServerConnection &server, const OwnAnswer &answer, C
     follow_catalog(known);
 }
 
-// Follows the other workers, and reads catalogs that are outdated or have expired, even if only reads are running.
+// -- The check.
+
+// Returns the primary's subpool if one of its idle connections should run the check in place of this one. A standby
+// shows DDL late, but its reads must not depend on a primary that is busy or does not answer.
+Subpool *Pools::subpool_for_check(ServerConnection &server) {
+    if (may_query_catalog_on(server) || primary_ < 0 || server.pool().database_state().awaits_primary()) {
+        return nullptr;
+    }
+    Subpool &primary = server.pool().subpool(primary_);
+    return primary.idle.empty() || is_held(primary) ? nullptr : &primary;
+}
+
+// Starts the check if it is due, for a free connection that is in no idle list. Returns true if the connection cannot
+// be lent now. Expired facts make it wait for the check. If no check can confirm them, all statements become unknown.
+bool Pools::confirm_facts(ServerConnection &server, int64_t &due_ms) {
+    Database &known = server.pool().database_state();
+    const uint64_t stamp = known.facts.stamp();
+    follow_catalog(known);
+    const int64_t now_ms = worker_.now_ms();
+    Subpool *other = subpool_for_check(server);
+    const bool primary = other != nullptr || may_query_catalog_on(server);
+    due_ms = known.check_due_ms(primary, worker_.config().relcache_expire.count());
+    if (now_ms >= due_ms && server.pool().refusals().allow_query(now_ms) && known.start_check(primary, now_ms)) {
+        send_check(other != nullptr ? other->take_last_idle() : server);
+        if (other == nullptr) {
+            return true;
+        }
+    }
+    const bool has_expired = now_ms >= due_ms + Database::kCheckGraceMs;
+    if (!has_expired || known.is_expired()) {
+        known.set_expired(has_expired);
+        return false;
+    }
+    if (!known.is_being_checked(now_ms)) {
+        known.set_expired(true);
+    }
+    subpool_of(server).inspecting++;
+    server.rest(
+        Purpose::own, [this, &server, stamp](OwnAnswer &answer) { end_check(server, stamp, answer.is_lost); },
+        kCheckPollTime);
+    return true;
+}
+
+// Planning takes most of a small catalog's check. A connection that was never lent may be closed before its next check.
+void Pools::send_check(ServerConnection &server) {
+    Database &known = server.pool().database_state();
+    OwnRequest request;
+    if (server.was_leased() && known.facts.loaded() && !known.facts.snapshot().restricts_set_config &&
+        !server.pool().is_behind_pooler()) {
+        for (const std::string_view sql : catalog_digest_batch()) {
+            request.batch.push_back({worker_.own_statement(sql)});
+        }
+    } else {
+        request.sql = catalog_digest_query();
+    }
+    subpool_of(server).inspecting++;
+    server.submit(std::move(request), [this, &server, &known, stamp = known.facts.stamp(), sent_ms = worker_.now_ms(),
+                                       primary = may_query_catalog_on(server)](OwnAnswer &answer) {
+        const ProbeResult found = answer.read_probe();
+        // A pooler's console refuses with a fatal error, so a lost connection counts too.
+        if (!note_outcome(server, Refusable::digest, answer.error) && answer.error && !answer.is_lost) {
+            log_at(is_lock_timeout(*answer.error) ? LogLevel::debug : LogLevel::warning,
+                   "{}, database {}: could not check whether the system catalogs have changed: {}",
+                   server.server_name(), known.name(), answer.error->message);
+        }
+        if (answer.is_lost) {
+            known.abandon_check(primary);
+        } else {
+            follow_catalog(known);
+            known.take_check(primary, sent_ms, worker_.now_ms(), answer.error ? nullptr : &found.catalog);
+        }
+        end_check(server, stamp, answer.is_lost);
+    });
+}
+
+// Returns a connection that has run the check, or waited for it. `stamp` is that of the facts before. If they have
+// changed, the reads that wait for a standby choose their node again.
+void Pools::end_check(ServerConnection &server, uint64_t stamp, bool is_lost) {
+    Subpool &subpool = subpool_of(server);
+    subpool.inspecting--;
+    if (is_lost) {
+        return;
+    }
+    Database &known = server.pool().database_state();
+    follow_catalog(known);
+    std::vector<Borrower *> reads;
+    if (known.facts.stamp() != stamp) {
+        reads = take_waiters([&](const Subpool &its) {
+            return &its.pool->database_state() == &known && its.pool->routes_reads() && !is_primary(its);
+        });
+    }
+    server.end_inspection();
+    give_back(server);
+    reroute(reads);
+    open_for(subpool);
+}
+
+// Follows the other workers, and reads the outdated catalogs of databases in use, even if only reads are running.
 void Pools::watch_catalogs(int64_t now_ms) {
     for (const auto &[key, pool] : pools_) {
         Database &known = pool->database_state();
         follow_catalog(known);
         pool->refusals_.tick(now_ms);
-        known.check_age(now_ms, worker_.config().relcache_expire.count());
-        read_catalog_if_due(*pool);
+        if (pool->has_sessions() || known.is_used()) {
+            read_catalog_if_due(*pool);
+        }
     }
 }
 

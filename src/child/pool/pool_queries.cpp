@@ -68,8 +68,8 @@ bool Pools::note_outcome(ServerConnection &server, Refusable query, const std::o
     return true;
 }
 
-// -- Inspections. An inspection is a check of the catalog's digest (Database), or the probe that finds what a login
-// trigger has left on a new connection.
+// -- Inspections. An inspection is a reset, a check of the catalog (pool_catalog.cpp), or the probe that finds what a
+// login trigger has left on a new connection.
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
@@ -104,37 +104,31 @@ bool Pools::inspect(ServerConnection &server) {
                          &Pools::on_connect_query);
         return true;
     }
-    follow_catalog(known);
-    const Refusals &refusals = server.pool().refusals();
-    if (refusals.allow_query(worker_.now_ms()) && known.start_check(is_source_of_facts(server), worker_.now_ms())) {
-        inspection.digest_sent_ms = worker_.now_ms();
-        begin_inspection(server, {.sql = catalog_digest_query()}, &Pools::on_inspected);
+    int64_t check_due_ms = 0;
+    if (confirm_facts(server, check_due_ms)) {
         return true;
     }
     if (known.has_login_trigger() && !inspection.login_probed) {
-        // The probe needs the names of the trigger's settings.
-        if (!known.knows_login_trigger() && may_query_catalog_on(server) && !known.has_just_failed(worker_.now_ms())) {
-            await_snapshot(server, [&server](OwnAnswer &) { server.return_to_pool(); });
-            return true;
-        }
-        inspection.login_probed = true;
         if (server.was_leased()) { // a probe could not tell the trigger's state from a session's
             server.mark_stale();
             give_back(server);
-        } else {
-            begin_inspection(server, {.sql = probe_query({.custom_settings = known.custom_settings})},
-                             &Pools::on_inspected);
+        } else if (known.knows_login_trigger() || !may_query_catalog_on(server) ||
+                   known.has_just_failed(worker_.now_ms())) {
+            inspection.login_probed = true;
+            probe_login(server);
+        } else if (known.is_locked(worker_.now_ms())) {
+            inspection.next_ms = 0; // the connection serves one lease
+            return false;
+        } else { // the probe needs the names of the trigger's settings
+            await_snapshot(server, [&server](OwnAnswer &) { server.return_to_pool(); });
         }
         return true;
     }
     if (std::exchange(inspection.connect_query_ran, false)) {
-        begin_inspection(server, {.sql = probe_query({.custom_settings = known.custom_settings})},
-                         &Pools::on_inspected);
+        probe_login(server);
         return true;
     }
-    inspection.next_ms = inspection.has_shared_settings || inspection.outdated_ms != 0
-                             ? 0
-                             : std::max(known.check_due_ms(is_source_of_facts(server)), refusals.next_ms());
+    inspection.next_ms = inspection.has_shared_settings || inspection.outdated_ms != 0 ? 0 : check_due_ms;
     return false;
 }
 
@@ -185,49 +179,36 @@ void Pools::on_server_checked(ServerConnection &server, OwnAnswer &answer) {
     open_for(subpool_of(server));
 }
 
-// Checks the catalogs of idle databases too, because a client may connect at any time.
-void Pools::inspect_idle(int64_t now_ms) {
-    for_each_subpool([&](Subpool &subpool) {
-        if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool) ||
-            now_ms < subpool.pool->database_state().check_due_ms(is_source_of_facts(*subpool.idle.back()))) {
-            return;
-        }
-        ServerConnection &server = subpool.take_last_idle();
-        if (!inspect(server)) {
-            subpool.idle.push_back(&server);
-        }
-    });
+void Pools::probe_login(ServerConnection &server) {
+    const std::string sql = probe_query({.custom_settings = server.pool().database_state().custom_settings,
+                                         .has_temp_schema = server.inspection().asks_for_temp_objects});
+    begin_inspection(server, {.sql = sql}, &Pools::on_login_probed);
 }
 
-void Pools::on_inspected(ServerConnection &server, OwnAnswer &answer) {
+void Pools::on_login_probed(ServerConnection &server, OwnAnswer &answer) {
     const std::optional<Error> &error = answer.error;
     if (answer.is_lost) {
         (void)note_outcome(server, Refusable::digest, error); // a pooler's console refuses with a fatal error
         return;
     }
     Inspection &inspection = server.inspection();
-    Database &known = server.pool().database_state();
+    const Database &known = server.pool().database_state();
     ProbeResult found = answer.read_probe();
-    const int64_t digest_sent_ms = std::exchange(inspection.digest_sent_ms, 0);
-    if (!note_outcome(server, digest_sent_ms != 0 ? Refusable::digest : Refusable::probe, error) && error) {
-        log_at(LogLevel::warning, "{}, database {}: could not check {}: {}", server.server_name(),
-               server.pool().database(),
-               digest_sent_ms != 0 ? "whether functions have changed" : "the state of a new server connection",
-               error->message);
+    if (found.temp_schema && !std::exchange(inspection.asks_for_temp_objects, true)) {
+        probe_login(server);
+        return;
     }
-    if (digest_sent_ms != 0) {
-        follow_catalog(known);
-        known.take_check(is_source_of_facts(server), digest_sent_ms, !error ? &found.catalog : nullptr);
-        follow_catalog(known);
-    } else {
-        inspection.login_left_state =
-            error || (found.reasons & ~kPinnedBySetting) != 0 || known.login_trigger_may(kPinSession);
-        if (!found.settings.empty() && known.has_login_trigger()) {
-            inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
-        }
-        inspection.connect_state = known.has_login_trigger() ? std::vector<FoundState>() : std::move(found.state);
-        server.connection_settings().note_login_settings(std::move(found.settings));
+    if (!note_outcome(server, Refusable::probe, error) && error) {
+        log_at(LogLevel::warning, "{}, database {}: could not check the state of a new server connection: {}",
+               server.server_name(), server.pool().database(), error->message);
     }
+    inspection.login_left_state =
+        error || (found.reasons & ~kPinnedBySetting) != 0 || known.login_trigger_may(kPinSession);
+    if (!found.settings.empty() && known.has_login_trigger()) {
+        inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
+    }
+    inspection.connect_state = known.has_login_trigger() ? std::vector<FoundState>() : std::move(found.state);
+    server.connection_settings().note_login_settings(std::move(found.settings));
     Subpool &subpool = subpool_of(server);
     server.end_inspection();
     give_back(server);

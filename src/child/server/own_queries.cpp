@@ -14,7 +14,6 @@ namespace {
 // A SERIALIZABLE READ ONLY DEFERRABLE transaction waits for all serializable writers. pgbalancer's own queries must not
 // inherit that mode from a role or a session. Unlike SET TRANSACTION, this form causes no warning in a batch.
 constexpr std::string_view kNotDeferrable = "SET transaction_deferrable TO off;";
-constexpr std::chrono::milliseconds kRestTime{20};
 
 // Of the three defaults, the server reports only this one (since PostgreSQL 14).
 bool may_be_deferrable(const ServerConnection &server) {
@@ -150,11 +149,11 @@ void ServerConnection::expect_own(Reply reply, Purpose purpose) {
     }
 }
 
-void ServerConnection::rest(Purpose purpose, OwnReceiver receiver) {
+void ServerConnection::rest(Purpose purpose, OwnReceiver receiver, std::chrono::milliseconds time) {
     assert_invariant(quiet());
     own_queries_.add({std::move(receiver)});
     expect_own(Reply::sync, purpose);
-    rest_timer_.arm<&ServerConnection::end_rest>(worker_.loop(), kRestTime, this);
+    rest_timer_.arm<&ServerConnection::end_rest>(worker_.loop(), time, this);
 }
 
 void ServerConnection::end_rest() {

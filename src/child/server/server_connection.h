@@ -36,8 +36,9 @@ class Worker;
 
 // The checks of the catalog and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
-    int64_t next_ms = 0;        // until this time the connection is lent without checking whether an inspection is due
-    int64_t digest_sent_ms = 0; // when the running check of the catalog's digest was sent; 0 if none is running
+    // From this time on, the connection is inspected after a lease, and Database::kCheckGraceMs later also before one.
+    int64_t next_ms = 0;
+    bool asks_for_temp_objects = false;    // the login probe has found a temporary schema
     bool sequences_wanted = false;         // a session waits for the sequence values on this connection
     int64_t replace_ms = INT64_MAX;        // at this time the connection is closed, as if by connection_max_age
     int64_t outdated_ms = 0;               // when the default settings first changed after the login, or 0
@@ -52,6 +53,8 @@ struct Inspection {
     bool check_due = false;         // with server_check_delay = 0, every lease is followed by a check
     bool login_left_state = false;  // a login trigger has left more than settings: only one session may use it
 };
+
+inline constexpr std::chrono::milliseconds kRestTime{20};
 
 // Has a connection to itself, for its own queries. Pools never sees that connection, and the owner logs its failures.
 class ConnectionOwner {
@@ -268,7 +271,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // -- pgbalancer's own queries (own_queries.h). The receiver is never called before these functions have returned.
     void submit(OwnRequest request, OwnReceiver receiver);
     // Like submit(), but nothing is sent: the connection counts as busy for a moment, until a timer ends the request.
-    void rest(Purpose purpose, OwnReceiver receiver);
+    void rest(Purpose purpose, OwnReceiver receiver, std::chrono::milliseconds time = kRestTime);
     // False if a statement is not prepared here, or replies to an earlier batch ahead are pending.
     bool can_send_ahead(const std::vector<OwnRequest::Statement> &batch);
     // Submits server_reset_query and DISCARD ALL, which remove the state that sessions have left.

@@ -23,7 +23,8 @@ void send_probe(Session &session) {
                                 .settings = session.this_lease.own_query.settings(),
                                 .watched = session.pool()->watched_settings(),
                                 .parts = &session.this_lease.make_pending().probe_parts,
-                                .has_setting_grants = server.major_version() >= kFirstVersionWithSettingGrants};
+                                .has_setting_grants = server.major_version() >= kFirstVersionWithSettingGrants,
+                                .has_temp_schema = server.connection_settings().has_temp_schema()};
     const std::string sql = probe_query(question);
     if (question.is_one_statement() && !session.pool()->is_behind_pooler()) {
         run_own_query(session, {.batch = {{session.worker.own_statement(sql)}}, .purpose = Purpose::probe}, on_probed);
@@ -103,6 +104,11 @@ void take_probed_settings(Session &session, ProbeResult &found) {
 void apply_probe(Session &session, ProbeResult &found) {
     ServerConnection &server = *session.server();
     Lease &lease = session.this_lease;
+    if (found.temp_schema && !server.connection_settings().has_temp_schema()) {
+        server.note_temp_schema();
+        send_probe(session);
+        return;
+    }
     if (lease.own_query.settings() == ProbedSettings::digest) {
         const std::string *before = server.digest();
         if (before == nullptr || *before != found.digest) {
@@ -121,9 +127,6 @@ void apply_probe(Session &session, ProbeResult &found) {
     }
     if (lease.pending) {
         found.reasons |= pins_for_code(session);
-    }
-    if (found.temp_schema) {
-        server.note_temp_schema();
     }
     session.set_pins(static_cast<uint16_t>((session.pins() & ~kProbedReasons) | found.reasons));
     if (lease.own_query.settings() == ProbedSettings::digest) {
@@ -168,8 +171,9 @@ bool repeat_probe(Session &session, const Error &error) {
     if (!is_refusal(error.sqlstate)) {
         return false;
     }
-    const std::string sql =
-        "SET LOCAL session_authorization TO DEFAULT; SET LOCAL role TO DEFAULT;" + probe_query({.custom_settings = {}});
+    const bool has_temp_schema = session.server()->connection_settings().has_temp_schema();
+    const std::string sql = "SET LOCAL session_authorization TO DEFAULT; SET LOCAL role TO DEFAULT;" +
+                            probe_query({.custom_settings = {}, .has_temp_schema = has_temp_schema});
     run_own_query(session, {.sql = sql, .purpose = Purpose::probe}, on_rights_checked);
     return true;
 }
@@ -193,7 +197,7 @@ void on_probed(Session &session, OwnAnswer &answer) {
 }
 
 void on_snapshot_awaited(Session &session, OwnAnswer &answer) {
-    // A late cancel request and the session's lock_timeout are no reason to give up.
+    // A late cancel request is no reason to give up, and awaited_for_probe() decides how long a lock is none.
     if (answer.error && answer.error->sqlstate != "57014" && answer.error->sqlstate != "55P03") {
         do_without_snapshot(session);
     }

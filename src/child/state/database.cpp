@@ -14,9 +14,15 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int64_t kCheckIntervalMs = 5000;
-constexpr int64_t kStandbyCheckLateMs = 1000;
-constexpr int64_t kCheckOverdueMs = 9000;
+// Together with kCheckGraceMs and a tick of the worker's clock, this makes two seconds.
+constexpr int64_t kCheckIntervalMs = 1000;
+// A larger catalog is checked less often, so that its checks take about a hundredth of a server core. The cost is
+// estimated from the size, because the time that a check takes also grows with the server's load.
+constexpr int64_t kSnapshotRowsPerCheckMs = 2000;
+constexpr int64_t kCheckTimeShare = 100;
+constexpr int64_t kCheckRetryMs = 500;
+// A check that hangs holds up the other connections for this part of the interval.
+constexpr int64_t kCheckTimeoutShare = 5;
 
 // Even with constant DDL, the catalog queries that can wait keep this distance, and take a tenth of a server core.
 constexpr int64_t kReadIntervalMs = 500;
@@ -25,6 +31,9 @@ constexpr int64_t kReadTimeShare = 10;
 constexpr int64_t kReadTimeoutMs = 2000;
 constexpr int64_t kBudgetRetryMs = 100;
 constexpr int64_t kFailureRetryMs = 1000;
+// Sessions that need a snapshot wait this long for a locked catalog, counted from the first attempt of any of them.
+constexpr int64_t kLockPatienceMs = 1000;
+constexpr int64_t kLockRetryMs = 100;
 // On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
 constexpr int64_t kQueryMs = 20;
 constexpr int64_t kRowsPerMs = 40;
@@ -116,13 +125,10 @@ Database::News Database::follow(uint64_t rules) {
         if (const std::string bytes = shared_.snapshots().read(position, key_ ^ rules); !bytes.empty()) {
             newer = std::make_unique<CatalogSnapshot>(CatalogSnapshot::from_bytes(bytes));
         }
-        // A first snapshot may date from a time when no worker watched the database.
-        if (newer && !facts.loaded() && monotonic_now_us() / 1000 - confirmed_ms(newer->digest) > kCheckOverdueMs) {
-            newer.reset();
-        }
     }
     const News news = newer && newer->read_us > before_us ? take(std::move(*newer)) : News();
-    facts.follow_ddl(shared_.definition_marks(), version.unbounded_us.load(std::memory_order_acquire));
+    facts.follow_ddl(shared_.definition_marks(),
+                     expired_ ? INT64_MAX : version.unbounded_us.load(std::memory_order_acquire));
     forget_sequences_since(before_us);
     take_shared_settings();
     wants_read_ = is_outdated_by(version.changed_us) || urgent_ || suspected_;
@@ -134,15 +140,15 @@ Database::News Database::take(CatalogSnapshot snapshot) {
     const bool bypassed = differs && is_outdated_by(version.bypassed_us);
     const News news{.renew = bypassed || (facts.loaded() && is_outdated_by(version.renewal_us)),
                     .bypassed = bypassed,
-                    .after_ms = unchanged_ms_,
+                    .after_ms = confirmed_ms(true),
                     .probed_settings = custom_settings.size()};
     if (!is_outdated_by(version.changed_us) || bypassed) {
         sequence_sources.forget(); // no marks say what has changed
     }
     add_settings_of_functions(snapshot.custom_settings);
     login_trigger_ = snapshot.login_trigger;
-    unchanged_ms_ = snapshot.read_us / 1000;
-    hinders_ = suspected_ = urgent_ = false;
+    of_primary_.confirmed_ms = snapshot.read_us / 1000;
+    hinders_ = suspected_ = urgent_ = expired_ = false;
     facts.take(std::move(snapshot));
     return news;
 }
@@ -185,6 +191,7 @@ void Database::publish(const PendingDdl &ddl) {
         std::ranges::for_each(*names, touch);
     }
     touch(facts.key_of(kAnyObject));
+    used_ = true;
     mark_redefined(ddl, now_us);
     raise_time(version.any_table_us, ddl.reach >= DdlChange::Reach::any_table ? now_us : 0);
     raise_time(version.hidden_us, ddl.hides_state ? now_us : 0);
@@ -204,8 +211,10 @@ bool Database::awaits_commit(int64_t ended_us) const {
            monotonic_now_us() - hiding_us < kAnnouncedUs;
 }
 
-void Database::check_age(int64_t now_ms, int64_t expire_ms) {
-    wants_read_ |= used_ && expire_ms > 0 && now_ms - facts.snapshot().read_us / 1000 > expire_ms;
+bool Database::is_locked(int64_t now_ms) const {
+    const int64_t first_ms = version.first_locked_ms.load();
+    return first_ms != 0 && now_ms - first_ms >= kLockPatienceMs &&
+           now_ms - version.last_locked_ms.load() < 2 * kFailureRetryMs;
 }
 
 void Database::suspect_facts(int64_t now_ms) {
@@ -225,10 +234,7 @@ bool Database::start_wanted_read(int64_t now_ms) {
     if (now_ms < version.next_read_ms.load(std::memory_order_relaxed)) {
         return false;
     }
-    // A snapshot that has only expired stays in use, and many databases expire together, so its query is charged
-    // double.
-    const int64_t cost_ms = version.read_cost_ms.load() * (is_outdated_by(version.changed_us) ? 1 : 2);
-    if (!hinders_ && !shared_.take_catalog_time(now_ms, cost_ms)) {
+    if (!hinders_ && !shared_.take_catalog_time(now_ms, version.read_cost_ms.load())) {
         retry_ms_ = now_ms + kBudgetRetryMs;
         return false;
     }
@@ -250,15 +256,21 @@ bool Database::start_read(int64_t now_ms) {
     return true;
 }
 
-void Database::abandon_read(int64_t now_ms, bool failed) {
+void Database::abandon_read(int64_t now_ms, ReadFailure failure) {
     reads_under_way_--;
-    failed_until_ms_ = failed ? now_ms + kFailureRetryMs : 0;
-    used_ |= !failed;
-    version.reading_until_ms.store(0);
+    failed_until_ms_ = failure == ReadFailure::other ? now_ms + kFailureRetryMs : 0;
+    used_ |= failure == ReadFailure::none;
+    if (failure == ReadFailure::locked) {
+        int64_t never = 0;
+        version.first_locked_ms.compare_exchange_strong(never, now_ms);
+        version.last_locked_ms.store(now_ms);
+    }
+    const int64_t pause_ms = is_locked(now_ms) ? kFailureRetryMs : kLockRetryMs;
+    version.reading_until_ms.store(failure == ReadFailure::locked ? now_ms + pause_ms : 0);
 }
 
 void Database::postpone_read() {
-    abandon_read(0, false);
+    abandon_read(0, ReadFailure::none);
     urgent_ = true;
 }
 
@@ -271,74 +283,107 @@ void Database::finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now
     if (!covers(snapshot.read_us)) {
         const CatalogSnapshot &before = facts.snapshot();
         const bool has_new_settings = !std::ranges::includes(before.custom_settings, snapshot.custom_settings);
-        if (facts.loaded() && ((snapshot.digest != before.digest && !is_outdated_by(version.changed_us)) ||
+        const bool is_direct = snapshot.digest != before.digest && !is_outdated_by(version.changed_us);
+        if (facts.loaded() && ((is_direct && code_in_digest(snapshot.digest) != code_in_digest(before.digest)) ||
                                (has_new_settings && !is_outdated_by(version.hidden_us)))) {
             note_bypass(snapshot.read_us - 1);
-        } else if (facts.has_fewer_tables_than(snapshot)) { // the DDL through pgbalancer does not explain all changes
+        } else if (is_direct || facts.has_fewer_tables_than(snapshot)) { // DDL through pgbalancer does not explain all
             note_unmarked_writes();
         }
         if (facts.loaded() && (has_new_settings || facts.has_less_state_than(snapshot))) {
             raise_time(version.renewal_us, snapshot.read_us - 1);
         }
-        shared_.function_checks().note(check_key(snapshot.digest), sent_ms);
         seen_snapshot_ = shared_.snapshots().write(key_ ^ rules, snapshot.to_bytes());
         shared_.snapshots().release(version.snapshot.exchange(seen_snapshot_));
         version.version.fetch_add(1, std::memory_order_acq_rel);
         just_read_ = std::make_unique<CatalogSnapshot>(std::move(snapshot));
     }
     reads_under_way_--;
+    version.first_locked_ms.store(0);
     version.reading_until_ms.store(0);
 }
 
-// -- The check for DDL that has bypassed pgbalancer.
+// -- The check.
 
-uint64_t Database::check_key(const std::string &digest) const { return key_ ^ SharedState::name_key(digest); }
-
-// Returns when any worker last found this digest on the primary.
-int64_t Database::confirmed_ms(const std::string &digest) const {
-    return shared_.function_checks().time_of(check_key(digest));
+uint64_t Database::check_key(bool primary, const std::string &digest) const {
+    return (primary ? key_ : ~key_) ^ SharedState::name_key(digest);
 }
 
-int64_t Database::check_due_ms(bool primary) {
-    if (!checked_once_) {
-        return 0;
-    }
-    if (facts.loaded()) {
-        unchanged_ms_ = std::max(unchanged_ms_, confirmed_ms(facts.snapshot().digest));
-        checked_ms_ = std::max(checked_ms_, unchanged_ms_);
-    }
-    const int64_t last_ms = primary ? checked_ms_ : std::max(checked_ms_ + kStandbyCheckLateMs, standby_checked_ms_);
-    return std::max(last_ms + kCheckIntervalMs, checking_until_ms_);
+// Returns when the catalog was last known to match the snapshot.
+int64_t Database::confirmed_ms(bool primary) const {
+    const int64_t shared_ms = shared_.catalog_checks().time_of(check_key(primary, facts.snapshot().digest));
+    return std::max(shared_ms,
+                    primary ? of_primary_.confirmed_ms : std::max(of_standbys_.confirmed_ms, confirmed_ms(true)));
+}
+
+int64_t Database::check_interval_ms() const {
+    const auto rows = static_cast<int64_t>(facts.snapshot().rows);
+    return std::max(kCheckIntervalMs, kCheckTimeShare * rows / kSnapshotRowsPerCheckMs - kCheckGraceMs);
+}
+
+// A worker always checks before its first lease, because another database may have got the name.
+int64_t Database::check_due_ms(bool primary, int64_t longest_ms) const {
+    const int64_t interval_ms = std::min(check_interval_ms(), longest_ms > 0 ? longest_ms : INT64_MAX);
+    return checked_once_ ? confirmed_ms(primary) + interval_ms : -kCheckGraceMs;
 }
 
 bool Database::start_check(bool primary, int64_t now_ms) {
-    if (now_ms < check_due_ms(primary)) {
+    int64_t until_ms = version.checking_until_ms.load();
+    if (now_ms < std::max(until_ms, checks(primary).next_ms) ||
+        !version.checking_until_ms.compare_exchange_strong(until_ms,
+                                                           now_ms + check_interval_ms() / kCheckTimeoutShare)) {
         return false;
     }
-    checking_until_ms_ = checked_once_ ? std::max(checked_ms_, standby_checked_ms_) + kCheckOverdueMs : 0;
+    checks_of_primary_ += primary ? 1 : 0;
     return true;
 }
 
-void Database::take_check(bool primary, int64_t sent_ms, const CatalogDigest *answer) {
-    int64_t &last_ms = primary ? checked_ms_ : standby_checked_ms_;
-    last_ms = std::max(last_ms, sent_ms);
+void Database::take_check(bool primary, int64_t sent_ms, int64_t now_ms, const CatalogDigest *answer) {
+    checks(primary).next_ms = now_ms + kCheckRetryMs;
     checked_once_ = true;
-    checking_until_ms_ = 0;
-    if (answer == nullptr || covers(sent_ms * 1000)) {
-        return;
-    }
-    login_trigger_ = answer->login_trigger || (!primary && login_trigger_);
-    if (!facts.loaded() || answer->digest == facts.snapshot().digest) {
-        if (primary) {
-            shared_.function_checks().note(check_key(answer->digest), sent_ms);
+    if (answer != nullptr && !covers(sent_ms * 1000)) {
+        login_trigger_ = answer->login_trigger || (!primary && login_trigger_);
+        const std::string &digest = facts.snapshot().digest;
+        // While a standby lags, its digest may be older than the snapshot, or lack what the primary has shown.
+        bool confirms = !facts.loaded() || (answer->digest == digest && (primary || !suspected_));
+        if (!confirms && primary) {
+            confirms = note_difference(answer->digest, now_ms);
         }
-    } else if (primary && is_outdated_by(version.changed_us)) {
-        urgent_ = wants_read_ = true; // DDL through pgbalancer may explain it, but only a new snapshot can tell
-    } else if (primary || sent_ms - confirmed_ms(facts.snapshot().digest) > kCheckIntervalMs) {
-        // A standby's digest also differs while it lags. Reads then go to the primary, which is asked in its place.
+        if (confirms) {
+            checks(primary).confirmed_ms = std::max(checks(primary).confirmed_ms, sent_ms);
+        }
+        if (confirms && facts.loaded()) {
+            shared_.catalog_checks().note(check_key(primary, digest), sent_ms);
+        }
+    }
+    abandon_check(primary); // last, because other workers wait for the outcome
+}
+
+void Database::abandon_check(bool primary) {
+    checks_of_primary_ -= primary ? 1 : 0;
+    version.checking_until_ms.store(0);
+}
+
+// Has the catalog read again. Returns true if the facts stay in use meanwhile, because a large catalog is read rarely
+// and slowly. Otherwise each DDL statement would make all statements unknown there.
+bool Database::note_difference(const std::string &digest, int64_t now_ms) {
+    if (code_in_digest(digest) != code_in_digest(facts.snapshot().digest) && !is_outdated_by(version.changed_us)) {
         const int64_t now_us = monotonic_now_us();
         note_bypass(now_us);
         version.note_unknown_change(now_us);
+        return false;
+    }
+    // Mostly this is a new table, or DDL through pgbalancer. Only a new snapshot can tell.
+    suspected_ = hinders_ = wants_read_ = true;
+    retry_ms_ = 0;
+    const bool is_being_read = now_ms < version.reading_until_ms.load() && version.first_locked_ms.load() == 0;
+    return now_ms < version.next_read_ms.load() ||
+           (is_being_read && (is_outdated_by(version.changed_us) || check_interval_ms() > kCheckIntervalMs));
+}
+
+void Database::set_expired(bool expired) {
+    if (std::exchange(expired_, expired) != expired) {
+        seen_version_ = UINT64_MAX;
     }
 }
 

@@ -102,8 +102,6 @@ class Database {
     void follow_replay(int64_t replayed_us);
     // Whether a statement that ended at this time may have run DDL with hidden state, which is not published yet.
     bool awaits_commit(int64_t ended_us) const;
-    // Notes whether a catalog query is wanted. `expire_ms` is relcache_expire.
-    void check_age(int64_t now_ms, int64_t expire_ms);
     bool wants_read() const { return wants_read_; }
     // Returns true if the pool is to send the catalog query now. The query may wait for a budget; start_read() does
     // not.
@@ -112,23 +110,34 @@ class Database {
     bool start_read(int64_t now_ms);
     bool is_reading() const { return reads_under_way_ > 0; }
     bool has_just_failed(int64_t now_ms) const { return now_ms < failed_until_ms_; }
+    // Whether a lock has stopped the catalog query for so long that no session waits for a snapshot any more.
+    bool is_locked(int64_t now_ms) const;
     // One of these ends each started read. Call follow() before and after finish_read().
     void finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now_ms);
-    void abandon_read(int64_t now_ms, bool failed);
+    enum class ReadFailure : uint8_t { none, locked, other };
+    void abandon_read(int64_t now_ms, ReadFailure failure);
     void postpone_read(); // the next free connection runs the query, without waiting for the budget again
 
-    void note_use() { used_ = true; }            // a session wants a server connection
+    void note_use() { used_ = true; } // a session wants a server connection
+    bool is_used() const { return used_; }
     void note_unknown_use() { hinders_ = true; } // a statement runs without facts
     void suspect_facts(int64_t now_ms);          // the facts seem outdated by an unreported change
 
-    // -- The check for DDL that has bypassed pgbalancer. It compares the catalog's digest with the snapshot's, before a
-    // worker's first lease and then every five seconds. A standby is asked only if no worker asks the primary.
-    int64_t check_due_ms(bool primary);
-    // Returns true if this connection must run the check before it is lent. One connection does so when the check is
-    // due, and each one when the check is overdue.
+    // -- The check, which confirms the facts by comparing the catalog's digest with the snapshot's. Any worker's check
+    // counts for all. `primary` says which server is asked: a standby's answer counts only for reads on standbys.
+    static constexpr int64_t kCheckGraceMs = 900; // the facts expire this long after a check has become due
+    // `longest_ms` is relcache_expire.
+    int64_t check_due_ms(bool primary, int64_t longest_ms) const;
+    // Returns false if another connection is running the check, or if the last check has just ended.
     bool start_check(bool primary, int64_t now_ms);
-    // `answer` is null if the query has failed.
-    void take_check(bool primary, int64_t sent_ms, const CatalogDigest *answer);
+    bool is_being_checked(int64_t now_ms) const { return now_ms < version.checking_until_ms.load(); }
+    bool awaits_primary() const { return checks_of_primary_ > 0; }
+    // One of these ends each started check. `answer` is null if the query has failed. Call follow() before and after.
+    void take_check(bool primary, int64_t sent_ms, int64_t now_ms, const CatalogDigest *answer);
+    void abandon_check(bool primary); // the next connection runs the check at once
+    // While the facts are expired, all statements are unknown. Call follow() afterwards.
+    void set_expired(bool expired);
+    bool is_expired() const { return expired_; }
     bool has_login_trigger() const { return login_trigger_; }
     // Whether the snapshot shows what the login trigger does.
     bool knows_login_trigger() const { return facts.snapshot().login_trigger && !is_outdated_by(version.hidden_us); }
@@ -164,10 +173,12 @@ class Database {
 
   private:
     bool is_outdated_by(const std::atomic<int64_t> &time_us) const { return !covers(time_us.load()); }
-    uint64_t check_key(const std::string &digest) const;
-    int64_t confirmed_ms(const std::string &digest) const;
+    uint64_t check_key(bool primary, const std::string &digest) const;
+    int64_t confirmed_ms(bool primary) const;
+    int64_t check_interval_ms() const;
     News take(CatalogSnapshot snapshot);
     void mark_redefined(const PendingDdl &ddl, int64_t now_us);
+    bool note_difference(const std::string &digest, int64_t now_ms);
     void note_bypass(int64_t time_us);
     void take_shared_settings();
     void forget_sequences_since(int64_t time_us);
@@ -191,10 +202,15 @@ class Database {
     int64_t retry_ms_ = 0; // when to ask for the budget again
     int64_t failed_until_ms_ = 0;
 
-    int64_t checked_ms_ = 0; // when the primary was last asked, by any worker
-    int64_t standby_checked_ms_ = 0;
-    int64_t checking_until_ms_ = 0;
-    int64_t unchanged_ms_ = 0; // when the catalog was last known to match the snapshot
+    struct Checks {
+        int64_t confirmed_ms = 0; // by this worker
+        int64_t next_ms = 0;      // no check is sent before this time
+    };
+    Checks &checks(bool primary) { return primary ? of_primary_ : of_standbys_; }
+    Checks of_primary_;
+    Checks of_standbys_;
+    int checks_of_primary_ = 0; // under way
+    bool expired_ = false;
     bool checked_once_ = false;
     bool login_trigger_ = false;
 };

@@ -141,9 +141,9 @@ constexpr StateQuery kStateQueries[] = {
  WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())sql"},
 };
 
-void append_state(std::string &sql, uint16_t reasons, std::string_view separator) {
+void append_state(std::string &sql, uint16_t reasons, bool has_temp_schema, std::string_view separator) {
     for (const StateQuery &query : kStateQueries) {
-        if ((reasons & query.reason) != 0) {
+        if ((reasons & query.reason) != 0 && (query.reason != kPinnedByTempObject || has_temp_schema)) {
             sql +=
                 fmt::format("\nSELECT '{}', ''::pg_catalog.text, pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtext("
                             "o::pg_catalog.text))) FROM ({}) s(o) HAVING pg_catalog.bool_or(true){}",
@@ -159,9 +159,9 @@ void append_state(std::string &sql, uint16_t reasons, std::string_view separator
 
 constexpr std::string_view kUnion = " UNION ALL";
 
-std::string named_probe_query(const ProbeParts &parts) {
+std::string named_probe_query(const ProbeParts &parts, bool has_temp_schema) {
     std::string sql;
-    append_state(sql, parts.reasons, kUnion);
+    append_state(sql, parts.reasons, has_temp_schema, kUnion);
     for (const std::string &name : parts.settings) {
         if (name == "role") { // as in append_role(), for a session without privileged settings
             sql += R"sql(
@@ -182,14 +182,14 @@ SELECT CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.<>) 'non
 // Unless it is prepared, one combined query takes up to three times as long as the same parts as separate statements.
 std::string probe_query(const ProbeRequest &question) {
     if (question.settings == ProbedSettings::named) {
-        return named_probe_query(*question.parts);
+        return named_probe_query(*question.parts, question.has_temp_schema);
     }
     std::string sql;
     if (question.timeout == ProbeTimeout::none) {
         sql = "SELECT 'setting', 'statement_timeout', pg_catalog.current_setting('statement_timeout');"
               "SET LOCAL statement_timeout TO 0;";
     }
-    append_state(sql, kProbedReasons, question.is_one_statement() ? kUnion : ";");
+    append_state(sql, kProbedReasons, question.has_temp_schema, question.is_one_statement() ? kUnion : ";");
     if (question.settings == ProbedSettings::all) {
         append_role(sql, question);
         append_settings(sql, question);

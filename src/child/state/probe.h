@@ -103,6 +103,9 @@ struct ProbeRequest {
     std::string_view watched = {};     // ProbeResult::watched of an earlier probe; if set, the probe returns a digest
     const ProbeParts *parts = nullptr; // for ProbedSettings::named; not empty
     bool has_setting_grants = false;   // the server has GRANT SET ON PARAMETER
+    // Only then does the probe look for temporary objects, which needs pg_depend and so waits while that is locked.
+    // Repeat a probe that was sent without this and finds ProbeResult::temp_schema.
+    bool has_temp_schema = false;
 
     // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {

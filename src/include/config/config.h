@@ -453,7 +453,7 @@ struct Config {
     int prepared_statement_cache_size = 256;          // server-side prepared statements kept per server connection
     int statement_cache_size = 10000;                 // classified statements kept per worker
     int top_statements = 1000;                        // statements with figures, per worker; 0 = off
-    std::chrono::milliseconds relcache_expire{60000}; // lifetime of cached catalog data; 0 = until DDL
+    std::chrono::milliseconds relcache_expire{60000}; // longest time between catalog checks; 0 = no limit
 
     // pgbouncer's behaviour; the table says what each includes
     bool pgbouncer_messages = false;

@@ -85,9 +85,10 @@ class DefinitionMarksShm {
     std::array<DefinitionMarkShm, kEntries> marks_;
 };
 
-// What has happened to one database's catalog. Any worker writes. Two databases may hash to the same slot. DDL in one
-// of them then has the other's catalog read too, and their workers share fewer snapshots.
+// What has happened to one database's catalog. Any worker writes. If there are very many databases, two may share a
+// slot. DDL in one of them then has the other's catalog read too, and their workers share fewer snapshots.
 struct CatalogVersionShm {
+    std::atomic<uint64_t> database; // the key of the first database that has used this slot; 0 if none has
     // Grows after a definition mark, a time of DDL or the snapshot has changed. Each statement compares it.
     std::atomic<uint64_t> version;
     std::atomic<uint64_t> snapshot; // where SnapshotRingShm has the newest snapshot; 0 if there is none
@@ -105,9 +106,12 @@ struct CatalogVersionShm {
     // Grows before and after the commit of DDL that may give session state to a statement which is already running.
     std::atomic<uint64_t> definitions;
 
-    std::atomic<int64_t> reading_until_ms; // a worker is reading the catalog, and the others wait until this time
-    std::atomic<int64_t> next_read_ms;     // no catalog query that can wait is sent before this time
-    std::atomic<int64_t> read_cost_ms;     // the server's time for the last catalog query
+    std::atomic<int64_t> reading_until_ms;  // a worker is reading the catalog, and the others wait until this time
+    std::atomic<int64_t> next_read_ms;      // no catalog query that can wait is sent before this time
+    std::atomic<int64_t> read_cost_ms;      // the server's time for the last catalog query
+    std::atomic<int64_t> checking_until_ms; // like reading_until_ms, for the check of the digest
+    std::atomic<int64_t> first_locked_ms;   // when a lock has first stopped a catalog query, since one has succeeded
+    std::atomic<int64_t> last_locked_ms;
 
     std::atomic<int64_t> sequence_reads; // the widest SequenceReads of a client, for a value of an earlier transaction
 
@@ -183,9 +187,9 @@ class SnapshotRingShm {
     alignas(kPageBytes) char bytes_[kBytes];
 };
 
-// When any worker last found a certain digest of functions in a database (child/state/database.h).
+// When any worker last found a certain digest of the catalog in a database (child/state/database.h).
 // `finding` is a hash of the two. Times are monotonic milliseconds.
-class FunctionChecksShm {
+class CatalogChecksShm {
   public:
     void note(uint64_t finding, int64_t time_ms) {
         entries_[finding % kEntries].store((finding & ~kTimeBits) | (static_cast<uint64_t>(time_ms) & kTimeBits),

@@ -595,7 +595,7 @@ struct SharedStateSizes {
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
     uint64_t waits, pool_waits;
-    uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
+    uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, catalog_checks;
     uint64_t definition_marks, snapshots, commits, conflicts;
     uint64_t pool_rows, pool_counters, pool_places, pool_metrics, holds, taker_counts, takers;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
@@ -629,7 +629,7 @@ struct SegmentLayout {
         layout.conflicts = place(sizeof(ConflictsShm));
         layout.named_counts = place(uint64_t{sizes.workers} * kCountedKinds * sizeof(NamedCountsShm));
         layout.catalog_versions = place(kCatalogVersions * sizeof(CatalogVersionShm));
-        layout.function_checks = place(sizeof(FunctionChecksShm));
+        layout.catalog_checks = place(sizeof(CatalogChecksShm));
         layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));
         layout.pool_rows = place(uint64_t{sizes.pool_rows()} * sizeof(PoolRowShm));
         layout.pool_counters = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolCountersShm));

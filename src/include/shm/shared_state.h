@@ -354,12 +354,10 @@ class SharedState {
     // Returns the counts of all workers since the service started, the highest first. This allocates.
     std::vector<NamedCount> counts(Counted what) const;
     CatalogVersionShm &catalog_version(std::string_view database) const { return catalog_version(name_key(database)); }
-    CatalogVersionShm &catalog_version(uint64_t key) const {
-        return table<CatalogVersionShm>(layout_.catalog_versions)[key % kCatalogVersions];
-    }
+    CatalogVersionShm &catalog_version(uint64_t key) const;
     DefinitionMarksShm &definition_marks() const { return *table<DefinitionMarksShm>(layout_.definition_marks); }
     SnapshotRingShm &snapshots() const { return *table<SnapshotRingShm>(layout_.snapshots); }
-    FunctionChecksShm &function_checks() const { return *table<FunctionChecksShm>(layout_.function_checks); }
+    CatalogChecksShm &catalog_checks() const { return *table<CatalogChecksShm>(layout_.catalog_checks); }
     // Charges a catalog query to the workers' shared time budget. Returns false and charges nothing if it is used up.
     [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;
 

@@ -209,11 +209,15 @@ std::array<TableKey, 2> keys_for_use(uint32_t database_hash, std::string_view na
 uint32_t marked_database_hash(std::string_view database);
 
 // Any user may run these two queries, on PostgreSQL 13 to 18, with any search_path, also on a standby. Each is one
-// simple Query outside a transaction.
+// simple Query outside a transaction, and fails with error 55P03 if a catalog is locked.
 
-// A cheap query for one row ('functions', digest, 'login' if the database has a login trigger). The digest changes when
-// a function, trigger, view, rule, policy, partition or cascading foreign key changes.
+// A cheap query for one row ('functions', digest, 'login' if the database has a login trigger). The digest changes with
+// the objects that a snapshot describes.
 std::string_view catalog_digest_query();
+// The same as two statements of one batch, which can be prepared. They need the right to call set_config().
+std::array<std::string_view, 2> catalog_digest_batch();
+// The part of a digest that covers functions, triggers, views, rules, policies, partitions and cascading foreign keys.
+inline std::string_view code_in_digest(std::string_view digest) { return digest.substr(0, digest.find(';')); }
 // The digest query, and a SELECT whose rows fit CatalogRow.
 std::string_view catalog_query();
 // One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.

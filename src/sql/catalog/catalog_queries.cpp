@@ -39,37 +39,54 @@ namespace pgbalancer {
 
 namespace {
 
-// The query waits for a locked catalog. If it gave up, clients would run changed functions without a probe.
-// Temporary objects are left out: only their own session can use them, and some applications create them constantly.
-// The file's path tells databases apart.
-// The last sum shows renames of the relations that these objects belong to or depend on. It omits other relations, so
-// that a plain CREATE TABLE changes nothing. `other` is a second relation, or an object to look up in pg_depend.
-// IS TRUE and unnest() make IN use a hash table, whatever the statistics of the catalogs say.
-// OIDs: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace, 2618 pg_rewrite, 3256 pg_policy;
-// functions 1646 to 1653 perform foreign key actions.
-constexpr std::string_view kDigestQuery = R"sql(
-SET LOCAL statement_timeout TO 0; SET LOCAL lock_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
-SELECT 'functions', concat_ws(' ', count(*), sum(version::text::bigint), pg_relation_filepath(1255),
-    (SELECT sum(hashtext(concat(nspname, c.oid, relname))) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-      WHERE (c.oid IN (SELECT unnest(array_agg(object) || array_agg(other) || ARRAY(
-        SELECT refobjid FROM pg_depend WHERE classid IN (1255, 2618, 3256) AND objid >= 16384 AND refclassid = 1259
-          AND (objid IN (SELECT unnest(array_agg(other)))) IS TRUE)))) IS TRUE)),
-  coalesce((SELECT min(evtevent::text) FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'), '')
-FROM (SELECT xmin, 1255::oid, oid, oid FROM pg_proc WHERE oid >= 16384
-  UNION ALL SELECT xmin, 1259::oid, tgrelid, tgconstrrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid BETWEEN 1646 AND 1653
-  UNION ALL SELECT (SELECT xmin FROM pg_attribute WHERE attrelid = confrelid AND attnum = number), 1259::oid, confrelid, confrelid
-    FROM (SELECT DISTINCT confrelid, unnest(confkey) AS number FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd')) k
-  UNION ALL SELECT xmin, 1259::oid, inhrelid, inhparent FROM pg_inherits
-  UNION ALL SELECT xmin, 1259::oid, ev_class, oid FROM pg_rewrite WHERE oid >= 16384
-  UNION ALL SELECT xmin, 1259::oid, polrelid, oid FROM pg_policy
-  UNION ALL SELECT xmin, 0::oid, oid, oid FROM pg_event_trigger) v(version, class, object, other)
-WHERE (class, object) NOT IN (SELECT classid, objid FROM pg_depend
-  WHERE refclassid = 2615 AND refobjid = ANY (ARRAY(SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')));)sql";
+// Both queries give up if a catalog is locked, because they run on connections that clients need.
+constexpr std::string_view kSettings = R"sql(
+SET LOCAL statement_timeout TO 0; SET LOCAL lock_timeout TO 20; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
+SET LOCAL max_parallel_workers_per_gather TO 0;)sql";
 
-// This part follows the digest query, which has set search_path, jit and the timeouts for the transaction.
+// The same for a batch, in which SET LOCAL causes a warning. Returns no row.
+constexpr std::string_view kSettingsInBatch = R"sql(SELECT 'functions' WHERE pg_catalog.concat(
+  pg_catalog.set_config('statement_timeout', '0', true), pg_catalog.set_config('lock_timeout', '20', true),
+  pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
+  pg_catalog.set_config('max_parallel_workers_per_gather', '0', true)) IS NULL)sql";
+
+// The digest sums the versions of the rows that the catalog query depends on: their xmin, or their OID if each change
+// makes a new row. For pg_class it hashes the names instead, because TRUNCATE also gives those rows a new xmin.
+// Temporary objects are left out: only their own session can use them, and some applications create them constantly.
+// `owner` is the relation or schema that shows whether an object is temporary. The file's path tells databases apart.
+// The query avoids pg_depend, which is large, and so stays locked for long during VACUUM FULL. It scans pg_attribute
+// only if a column can have a user's type. Functions 1646 to 1653 perform foreign key actions.
+constexpr std::string_view kDigestQuery = R"sql(
+WITH class AS (
+  SELECT sum(hashnameextended(relname, oid::int8 # (relnamespace::int8 << 28) # (relpersistence::int * 2048 + relnatts)::int8 * 1000003))
+           FILTER (WHERE relkind NOT IN ('i', 't', 'I') AND relpersistence <> 't') AS names,
+         array_agg(oid) FILTER (WHERE relpersistence = 't') AS temporary
+    FROM pg_class WHERE oid >= 16384),
+type AS (SELECT xmin, typnamespace FROM pg_type WHERE oid >= 16384 AND typrelid = 0 AND typelem = 0)
+SELECT 'functions',
+  concat(pg_relation_filepath(1255), ' ', count(*) FILTER (WHERE is_code), ' ', sum(version) FILTER (WHERE is_code),
+         ';', count(*), ' ', sum(version), ' ', (SELECT names FROM class)),
+  coalesce((SELECT min(evtevent::text) FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'), '')
+FROM (SELECT true, xmin::text::int8, pronamespace FROM pg_proc WHERE oid >= 16384
+  UNION ALL SELECT true, xmin::text::int8, tgrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid BETWEEN 1646 AND 1653
+  UNION ALL SELECT true, xmin::text::int8, inhrelid FROM pg_inherits
+  UNION ALL SELECT true, xmin::text::int8, ev_class FROM pg_rewrite WHERE oid >= 16384
+  UNION ALL SELECT true, xmin::text::int8, polrelid FROM pg_policy
+  UNION ALL SELECT true, xmin::text::int8, 0::oid FROM pg_event_trigger
+  UNION ALL SELECT false, hashnameextended(nspname, oid::int8), oid FROM pg_namespace WHERE nspname !~ '^pg_toast'
+  UNION ALL SELECT false, oid::int8, adrelid FROM pg_attrdef
+  UNION ALL SELECT false, oid::int8, connamespace FROM pg_constraint WHERE contype = 'c'
+  UNION ALL SELECT false, oid::int8, 0::oid FROM pg_cast WHERE oid >= 16384
+  UNION ALL SELECT false, oid::int8, 0::oid FROM pg_amproc WHERE oid >= 16384
+  UNION ALL SELECT false, xmin::text::int8, oprnamespace FROM pg_operator WHERE oid >= 16384
+  UNION ALL SELECT false, xmin::text::int8, typnamespace FROM type
+  UNION ALL SELECT false, atttypid::int8, attrelid FROM pg_attribute WHERE atttypid >= 16384 AND EXISTS (TABLE type)
+  UNION ALL SELECT false, (SELECT xmin::text::int8 FROM pg_attribute WHERE attrelid = confrelid AND attnum = number), confrelid
+    FROM (SELECT confrelid, unnest(confkey) AS number FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd')) k) v(is_code, version, owner)
+WHERE owner NOT IN (SELECT unnest(temporary) FROM class UNION ALL SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_');)sql";
+
 // Lookups by OID are subqueries, not joins, so that the plan does not depend on the statistics of the catalogs.
 constexpr std::string_view kCatalogQuery = R"sql(
-SET LOCAL max_parallel_workers_per_gather TO 0;
 /* pgbalancer: catalog */
 WITH
 -- The users' types, without the row types of tables.
@@ -270,10 +287,15 @@ SELECT kind, coalesce(object, ''), detail,
 
 } // namespace
 
-std::string_view catalog_digest_query() { return kDigestQuery; }
+std::string_view catalog_digest_query() {
+    static const std::string query = std::string(kSettings).append(kDigestQuery);
+    return query;
+}
+
+std::array<std::string_view, 2> catalog_digest_batch() { return {kSettingsInBatch, kDigestQuery}; }
 
 std::string_view catalog_query() {
-    static const std::string query = std::string(kDigestQuery).append(kCatalogQuery);
+    static const std::string query = std::string(catalog_digest_query()).append(kCatalogQuery);
     return query;
 }
 

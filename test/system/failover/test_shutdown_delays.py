@@ -196,17 +196,16 @@ def test_a_server_whose_archiver_hangs_is_not_restarted(moving, guard):
     await_condition(lambda: moving.primary.scalar("SHOW archive_command") == "sleep 100")
 
 
-@pytest.mark.parametrize("catalog", ["pg_attrdef", pytest.param("pg_policy", marks=pytest.mark.long)])
+@pytest.mark.parametrize("catalog", ["pg_depend", pytest.param("pg_policy", marks=pytest.mark.long)])
 def test_a_blocked_query_of_the_pool_is_no_open_transaction(moving, guard, catalog):
-    """The catalog query reads both catalogs, the function check the second."""
+    """The catalog query reads both catalogs, the check the second. Each gives up at the lock, and is repeated."""
     primary = moving.primary
     primary.query("CREATE DATABASE shop OWNER app")
-    balancer = guard(switchover_via_sql="on", relcache_expire="1s", num_init_children=1)
-    with balancer.connect(dbname="shop") as client, contextlib.closing(primary.connect(dbname="shop")) as holder:
-        client.execute("CREATE TABLE orders (n int)")
-        client.execute("TABLE orders")
+    primary.query("CREATE TABLE orders (n int)", dbname="shop", user="app")
+    balancer = guard(switchover_via_sql="on", num_init_children=1)
+    with contextlib.closing(primary.connect(dbname="shop")) as holder, contextlib.ExitStack() as stack:
         holder.execute(f"BEGIN; LOCK {catalog}")
-        blocked = "SELECT 1 FROM pg_stat_activity WHERE usename = 'app' AND wait_event_type = 'Lock'"
-        await_condition(lambda: primary.query(blocked), 20)
+        client = stack.enter_context(balancer.connect(dbname="shop"))
+        await_condition(lambda: client.execute("SELECT 1") and "due to lock timeout" in primary.log_text(), 20)
         assert_brief(balancer, begin(balancer, "over SQL"))
         client.execute("INSERT INTO orders VALUES (1)")

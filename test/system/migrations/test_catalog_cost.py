@@ -10,7 +10,8 @@ import pytest
 
 from support import frontend, processes
 from support.balancer import PgBalancer
-from support.catalog_queries import NEWER_SELECTS, TOO_DEEP, catalog_queries, log_entries, reporting_client, route_of
+from support.catalog_queries import CATALOG_QUERY, NEWER_SELECTS, TOO_DEEP, catalog_checks, catalog_queries, log_entries, reporting_client, route_of
+from support.holding_proxy import HoldingProxy
 from support.paths import postgres_major
 from support.postgres import PostgresCluster
 from support.raw_client import connected
@@ -59,10 +60,10 @@ def make_database(cluster, schema: str = SCHEMA) -> str:
 
 
 @contextlib.contextmanager
-def balancing(session_directory, cluster, workers: int = 1):
-    """A pgbalancer that sends every read to the standby if it may, and whose facts do not expire."""
+def balancing(session_directory, cluster, workers: int = 1, backends=None):
+    """A pgbalancer that sends every read to the standby if it may."""
     balancer = PgBalancer(
-        session_directory, cluster, num_init_children=workers, max_pool=16, backend_weight0=0, sr_check_period="20ms", relcache_expire=0
+        session_directory, cluster, backends=backends, num_init_children=workers, max_pool=16, backend_weight0=0, sr_check_period="20ms"
     )
     try:
         yield balancer
@@ -403,11 +404,15 @@ def test_only_the_prepared_transaction_with_ddl_has_the_catalog_read(logged, wat
     assert watched.new_queries() == 0
 
 
-def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(logged, watch):
-    """The catalog query is held up by a lock. The writer keeps its connection until the probe can find the new setting."""
+def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(session_directory, logged, stack):
+    """The answer to the catalog query is held up. The writer keeps its connection until the probe can find the new setting."""
     sets = "BEGIN PERFORM set_config('app.writer', 'yes', false); RETURN NEW; END"
     ask = "/*NO LOAD BALANCE*/ SELECT concat(current_setting('app.writer', true))"
-    watched = watch(make_database(logged, BUSY_SCHEMA + "CREATE TRIGGER fires BEFORE UPDATE ON changing EXECUTE FUNCTION fires()"))
+    dbname = make_database(logged, BUSY_SCHEMA + "CREATE TRIGGER fires BEFORE UPDATE ON changing EXECUTE FUNCTION fires()")
+    proxy = stack.enter_context(contextlib.closing(HoldingProxy(logged.primary.port)))
+    backends = [*proxy.backends, (logged.standbys[0].host, logged.standbys[0].port)]
+    watched = Watched(logged, stack.enter_context(balancing(session_directory, logged, backends=backends)), dbname)
+    stack.enter_context(watched.reader)
 
     def pins() -> list[str]:
         return [row["pinned_reason"] for row in watched.balancer.show("POOL_PROCESSES") if row["pinned_reason"]]
@@ -415,10 +420,10 @@ def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(logged,
     def is_held_up() -> bool:
         """The read leaves a free connection. Without one, the writer's own connection would have to read the catalog."""
         watched.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")
-        return logged.primary.scalar("SELECT count(*) FROM pg_locks WHERE NOT granted") > 0
+        return proxy.is_holding()
 
-    with watched.connect() as migration, watched.connect() as writer, connected(logged.primary, watched.dbname, "postgres") as blocker:
-        blocker.rows("BEGIN; LOCK pg_policy")
+    with watched.connect() as migration, watched.connect() as writer:
+        proxy.hold_all(CATALOG_QUERY)
         began = len(logged.primary.log_text())
         migration.rows("SELECT pg_advisory_lock(1)")
         migration.rows(f"CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $${sets}$$")
@@ -427,7 +432,7 @@ def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(logged,
             writer.rows(WRITE)
         assert (writer.value(ask), watched.reader.value(ask)) == ("yes", "")
         assert "catalog unknown" in pins() and not any("pg_sleep" in text for text in logged_after(watched, began))
-        blocker.rows("COMMIT")
+        proxy.release()
         await_condition(lambda: "catalog unknown" not in pins(), what="the writer is unpinned")
         assert (watched.reader.value(ask), writer.value(ask)) == ("", "yes")
 
@@ -465,7 +470,7 @@ def test_a_harmless_new_function_has_no_other_call_probed(logged, watch):
     [
         "DROP TABLE changing CASCADE",
         "CREATE EXTENSION citext",
-        "CREATE EXTENSION tablefunc",
+        "CREATE EXTENSION isn",
         "DO $$ BEGIN EXECUTE 'CREATE TABLE ' || 'made ()'; END $$",
         f"CREATE TABLE made (n int DEFAULT {TOO_DEEP})",
     ],
@@ -591,20 +596,19 @@ def test_a_read_sees_ddl_before_and_after_the_catalog_is_read(logged, watch, cha
 
 
 @pytest.mark.long
-def test_the_function_check_causes_no_further_catalog_query(logged, watch):
+def test_the_check_causes_no_further_catalog_query(logged, watch):
     watched = watch(make_database(logged))
 
     def checks():
         watched.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")  # the check needs a connection to the primary
-        entries = log_entries(logged.primary.log_text())
-        return sum(database == watched.dbname and "SELECT 'functions'" in text for _, database, text in entries)
+        return catalog_checks(logged.primary)[watched.dbname]
 
     with watched.connect() as client:
         run(client, "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'")
         assert watched.new_queries(1) == 1
         run(client, "CREATE TEMP TABLE scratch (id serial PRIMARY KEY, n int CHECK (n > 0))")
         before = checks()
-        await_condition(lambda: checks() >= before + 2, 60, "two function checks")
+        await_condition(lambda: checks() >= before + 2, 60, "two checks")
         assert watched.new_queries() == 0
 
 
@@ -616,7 +620,7 @@ def test_the_function_check_causes_no_further_catalog_query(logged, watch):
     ],
 )
 def test_another_database_under_the_same_name_gets_new_facts(logged, watch, replace):
-    """Only new facts tell that `things` is unlogged. The databases have no functions, so the function check sees no change."""
+    """Only new facts tell that `things` is unlogged."""
     new = make_database(logged, RESTING + "CREATE UNLOGGED TABLE things (n int)")
     old = watch(make_database(logged, RESTING + "CREATE TABLE things (n int)"))
     assert route_of(old.reader, "TABLE things") == ON_STANDBY

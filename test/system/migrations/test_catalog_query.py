@@ -9,7 +9,7 @@ from support.routing_facts import catalog_query
 pytestmark = pytest.mark.pooler_only
 
 DIGEST_QUERY, _, ROWS_QUERY = catalog_query().partition("/* pgbalancer: catalog */")
-DIGEST = DIGEST_QUERY[DIGEST_QUERY.index("SELECT 'functions'") : DIGEST_QUERY.rindex("SET LOCAL")]
+DIGEST = DIGEST_QUERY[DIGEST_QUERY.index("WITH") :]
 
 
 def pinning(balancer, dbname, statements) -> set[str]:
@@ -107,14 +107,15 @@ def test_ten_times_the_objects_take_at_most_twelve_times_the_rows(cluster, dbnam
 
 def test_temporary_objects_do_not_change_the_digest(cluster, dbname):
     objects = """CREATE TABLE t (n int); CREATE VIEW v AS TABLE t; CREATE POLICY p ON t USING (true);
-                 CREATE TRIGGER fire BEFORE INSERT ON t EXECUTE FUNCTION public.fire();"""
+                 CREATE TRIGGER fire BEFORE INSERT ON t EXECUTE FUNCTION public.fire();
+                 CREATE DOMAIN d AS int CHECK (VALUE > 0); CREATE TABLE u (id serial PRIMARY KEY, n d CHECK (n < 9));"""
     with cluster.primary.connect(dbname=dbname) as maker, cluster.primary.connect(dbname=dbname) as other:
         maker.execute(function("fire", "NULL", "trigger"))
         before = maker.execute(DIGEST).fetchone()
         maker.execute("SET search_path TO pg_temp;" + objects + function("f", "NULL"))
         assert maker.execute(DIGEST).fetchone() == other.execute(DIGEST).fetchone() == before
         maker.execute("DISCARD TEMP; SET search_path TO public;" + objects + function("f", "NULL"))
-        assert other.execute(DIGEST).fetchone()[1].split()[0] == "5"
+        assert other.execute(DIGEST).fetchone()[1].split()[1] == "5"
 
 
 @pytest.mark.parametrize(
@@ -135,7 +136,38 @@ def test_renaming_a_linked_table_changes_the_digest(cluster, dbname, link):
             direct.execute(sql)
             return direct.execute(DIGEST).fetchone()
 
-        first = digest_after("CREATE SCHEMA s; CREATE TABLE s.t (n int); CREATE TABLE u (n int PRIMARY KEY);" + link)
-        assert digest_after("CREATE TABLE s.new (); CREATE TEMP VIEW mine AS TABLE s.new; TRUNCATE s.t; ANALYZE s.t") == first
+        [_, before, _] = digest_after("CREATE SCHEMA s; CREATE TABLE s.t (n int); CREATE TABLE u (n int PRIMARY KEY);" + link)
+        first = digest_after("CREATE TABLE s.new ()")
+        assert first[1].partition(";")[0] == before.partition(";")[0], "a new table is no new code"
+        assert digest_after("CREATE TEMP VIEW mine AS TABLE s.new; TRUNCATE s.t; ANALYZE s.t") == first
         swapped = digest_after("ALTER TABLE s.t RENAME TO old; ALTER TABLE s.new RENAME TO t")
         assert first != swapped != digest_after("ALTER SCHEMA s RENAME TO other")
+
+
+def test_the_digest_changes_with_all_that_a_snapshot_shows(cluster, dbname):
+    changes = [
+        "CREATE TABLE t (n int)",
+        "ALTER TABLE t ADD other regclass",
+        "ALTER TABLE t ALTER n SET DEFAULT 1",
+        "ALTER TABLE t ALTER n SET DEFAULT 2",
+        "ALTER TABLE t ADD CHECK (n > 0)",
+        "ALTER TABLE t SET UNLOGGED",
+        "CREATE DOMAIN d AS int",
+        "ALTER DOMAIN d SET DEFAULT 1",
+        "ALTER DOMAIN d ADD CHECK (VALUE > 0)",
+        "ALTER TABLE t ALTER n TYPE d",
+        "CREATE TYPE pair AS (a int)",
+        "CREATE OPERATOR === (FUNCTION = int4eq, LEFTARG = int, RIGHTARG = int)",
+        "CREATE CAST (pair AS int) WITH INOUT",
+        "CREATE SCHEMA s",
+        "ALTER TABLE t SET SCHEMA s",
+    ]
+    with cluster.primary.connect(dbname=dbname) as direct:
+        for change in changes:
+            before = direct.execute(DIGEST).fetchone()
+            direct.execute(change)
+            assert direct.execute(DIGEST).fetchone() != before, change
+        before = direct.execute(DIGEST).fetchone()
+        for statement in "TRUNCATE s.t", "VACUUM FULL s.t", "VACUUM (FREEZE, ANALYZE)", "CREATE INDEX ON s.t (other)":
+            direct.execute(statement)
+            assert direct.execute(DIGEST).fetchone() == before, statement

@@ -7,6 +7,7 @@ import struct
 import pytest
 
 from support import frontend as fe
+from support.catalog_queries import CATALOG_QUERY
 from support.comparison import query, say
 from support.waiting import await_catalog, await_condition
 
@@ -358,20 +359,19 @@ FRESH, REPLACE_QUIET = SETS.format("fresh() RETURNS int"), SETS.format("quiet() 
 
 
 @contextlib.contextmanager
-def without_new_snapshot(make_balancer, cluster, dbname, raw, schema: str = ""):
+def without_new_snapshot(make_balancer, proxy, cluster, dbname, raw, schema: str = ""):
     """Gives a pgbalancer that knows BUSY, and a session for DDL, which does not wait for the catalog because it is pinned."""
     cluster.primary.query(f"{BUSY}; {schema}", dbname=dbname, user="app")
-    balancer = make_balancer(num_init_children=1, max_pool=16)  # the blocked query is repeated on another connection every 2 s
+    balancer = make_balancer(backends=proxy.backends, num_init_children=1, max_pool=16)  # the held query is repeated every 2 s
     migration = raw(balancer)
     migration.rows("SELECT enter()")  # its probe waits for the catalog
     migration.rows("SELECT pg_advisory_lock(1)")
     openers = [raw(balancer) for _ in range(3)]  # without a free connection, a pinned session would read the catalog itself
     for sql, opener in itertools.product(["BEGIN; SELECT txid_current()", "COMMIT"], openers):
         opener.rows(sql)
-    holder = raw(cluster.primary, user="postgres")
-    holder.rows("BEGIN; LOCK pg_attrdef")  # the check for direct DDL, which clients wait for, does not read this catalog
+    proxy.hold_all(CATALOG_QUERY)
     yield balancer, migration
-    holder.rows("ROLLBACK")
+    proxy.release()
 
 
 def count_catalog_pins(balancer) -> int:
@@ -380,8 +380,8 @@ def count_catalog_pins(balancer) -> int:
 
 @pytest.mark.pooler_only
 @pytest.mark.parametrize("ddl", [FRESH, "CREATE EXTENSION citext", "CREATE EXTENSION pg_trgm"], ids=["function", "citext", "pg_trgm"])
-def test_sessions_that_cannot_reach_new_state_keep_no_connection(make_balancer, cluster, dbname, raw, ddl):
-    with without_new_snapshot(make_balancer, cluster, dbname, raw) as (balancer, migration):
+def test_sessions_that_cannot_reach_new_state_keep_no_connection(make_balancer, proxy, cluster, dbname, raw, ddl):
+    with without_new_snapshot(make_balancer, proxy, cluster, dbname, raw) as (balancer, migration):
         clients = [raw(balancer) for _ in range(6)]
         clients[0].rows("BEGIN; INSERT INTO busy VALUES (1)")
         migration.rows(ddl)
@@ -420,9 +420,9 @@ REACHES = {
 
 @pytest.mark.pooler_only
 @pytest.mark.parametrize("name", REACHES)
-def test_a_session_that_reaches_new_state_indirectly_keeps_it(make_balancer, cluster, dbname, raw, name):
+def test_a_session_that_reaches_new_state_indirectly_keeps_it(make_balancer, proxy, cluster, dbname, raw, name):
     schema, before, ddl, after, question = REACHES[name]
-    with without_new_snapshot(make_balancer, cluster, dbname, raw, schema) as (balancer, migration):
+    with without_new_snapshot(make_balancer, proxy, cluster, dbname, raw, schema) as (balancer, migration):
         client, others = raw(balancer), [raw(balancer) for _ in range(3)]
         for one, sql in [*((client, sql) for sql in before), (migration, ddl), *((client, sql) for sql in after)]:
             one.rows(sql)
@@ -434,8 +434,8 @@ def test_a_session_that_reaches_new_state_indirectly_keeps_it(make_balancer, clu
 
 
 @pytest.mark.pooler_only
-def test_a_batch_keeps_the_state_of_a_new_trigger_that_its_first_statement_has_waited_for(make_balancer, cluster, dbname, raw):
-    with without_new_snapshot(make_balancer, cluster, dbname, raw, "CREATE TABLE visits (n int)") as (balancer, migration):
+def test_a_batch_keeps_the_state_of_a_new_trigger_that_its_first_statement_has_waited_for(make_balancer, proxy, cluster, dbname, raw):
+    with without_new_snapshot(make_balancer, proxy, cluster, dbname, raw, "CREATE TABLE visits (n int)") as (balancer, migration):
         client = raw(balancer)
         migration.rows(f"BEGIN; {NEW_FUNCTION}; {TRIGGER.format('new')}")
         client.send(fe.extended(VISIT) + fe.extended("SELECT 1") + fe.sync())

@@ -11,6 +11,7 @@ import pytest
 from support import frontend as fe
 from support import processes
 from support.backend import sqlstates
+from support.catalog_queries import CATALOG_QUERY
 from support.directory import ROOT_DN, Directory, person, unit
 from support.holding_proxy import HoldingProxy
 from support.postgres import HOST, USERS
@@ -55,7 +56,6 @@ cancel_delivery      | / closed      | closed /      | / gone     | / closed    
 """
 
 LOCKED_READ = f"{OWN_SETTING} FROM locked"
-CATALOG_QUERY = b"/* pgbalancer: catalog */"
 CANCEL_REQUEST = fe.cancel_request(0, b"")[4:8]
 _numbers = itertools.count()
 

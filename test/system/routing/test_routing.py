@@ -350,7 +350,7 @@ def test_isolation_by_the_roles_default(trio, routes, session_directory, level):
 
 
 def test_the_catalog_is_read_again(trio, routes, session_directory):
-    """A function that has become volatile behind pgbalancer's back is noticed after relcache_expire."""
+    """A function that has become volatile behind pgbalancer's back is noticed by the next check."""
     trio.primary.query("CREATE FUNCTION changing() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1'", dbname="routing")
     trio.await_replay()
     balancer = PgBalancer(session_directory, trio, relcache_expire="300ms", **DEFAULTS)

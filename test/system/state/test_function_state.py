@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from support import frontend as fe
+from support.catalog_queries import CATALOG_QUERY
 from support.listeners import leased_connections
 from support.paths import postgres_major
 from support.postgres import USERS
@@ -80,6 +81,12 @@ def await_catalog_facts(cluster, client):
         return cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE datname = %s AND query = %s", [client.info.dbname, statement])
 
     await_condition(is_last_query, what="the catalog facts are read")
+
+
+def await_held_snapshot(proxy, cluster, dbname):
+    proxy.await_held()
+    ended = "SELECT 1 FROM pg_stat_activity WHERE datname = %s AND state = 'idle' AND query LIKE 'SET LOCAL statement_timeout%%'"
+    await_condition(lambda: cluster.primary.query(ended, [dbname]), what="the server has answered the catalog query")
 
 
 def show(client, name):
@@ -156,24 +163,22 @@ def of_two_workers(stack, balancer, dbname):
 
 
 @pytest.mark.parametrize("isolation", ["read committed", "repeatable read"])
-def test_a_function_made_while_the_callers_worker_reads_the_catalog(isolation, make_balancer, cluster, dbname):
-    """The caller waits for that server connection. Under REPEATABLE READ, the answer lacks the function that is committed meanwhile."""
+def test_a_function_made_while_the_callers_worker_reads_the_catalog(isolation, make_balancer, proxy, cluster, dbname):
+    """The caller waits for that server connection. The answer lacks the function that is committed meanwhile."""
     cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = '{isolation}'")
-    balancer = make_balancer(num_init_children=2, max_pool=1)
-    waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
+    balancer = make_balancer(backends=proxy.backends, num_init_children=2, max_pool=1)
     with contextlib.ExitStack() as stack:
         caller, other, maker = of_two_workers(stack, balancer, dbname)
-        holder = stack.enter_context(connected(cluster.primary, dbname, user="postgres"))
         maker.query(f"BEGIN; {ENTER}")
         caller.query("BEGIN; CREATE TABLE first ()")
-        holder.query("BEGIN; LOCK pg_attrdef")
+        proxy.hold(CATALOG_QUERY)
         caller.query("COMMIT")
-        await_condition(lambda: cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is being read")
+        await_held_snapshot(proxy, cluster, dbname)
         maker.send(fe.query("COMMIT"))
         maker.receive_until(b"C")
         caller.send(fe.query(f"BEGIN; {CALL}"))
         other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the call too
-        holder.query("ROLLBACK")
+        proxy.release()
         maker.receive_ready()
         caller.receive_ready()
         maker.query(function("enter", "NULL"))
@@ -181,21 +186,20 @@ def test_a_function_made_while_the_callers_worker_reads_the_catalog(isolation, m
         assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 
-def test_dynamic_sql_made_during_the_first_catalog_query_sets_for_its_caller_only(make_balancer, cluster, dbname, raw):
-    """No snapshot shows yet what the function reaches. Under REPEATABLE READ, the first one then lacks the function."""
+def test_dynamic_sql_made_during_the_first_catalog_query_sets_for_its_caller_only(make_balancer, proxy, cluster, dbname, raw):
+    """No snapshot shows yet what the function reaches. The first one then lacks the function."""
     cluster.primary.query(TENANTS + WAYS["computed name in a trigger"][0], dbname=dbname, user="app")
     cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = 'repeatable read'")
-    waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
-    holder = raw(cluster.primary, user="postgres")
-    holder.rows("BEGIN; LOCK pg_attrdef")
-    balancer = make_balancer(num_init_children=1, max_pool=3)
+    proxy.hold(CATALOG_QUERY)
+    balancer = make_balancer(backends=proxy.backends, num_init_children=1, max_pool=3)
     maker, caller = raw(balancer), raw(balancer)
-    await_condition(lambda: maker.rows("SHOW work_mem") and cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is read")
+    await_condition(lambda: maker.rows("SHOW work_mem") and proxy.is_holding(), what="the catalog is read")
+    await_held_snapshot(proxy, cluster, dbname)
     maker.send(fe.query(function("enter", "EXECUTE format('INSERT INTO %I VALUES (%L)', lower('VISITS'), v)")))
     maker.receive_until(b"C")
     caller.send(fe.query(CALL))
     caller.receive_until(b"C")
-    holder.rows("ROLLBACK")
+    proxy.release()
     maker.receive_ready()
     caller.receive_ready()
     assert (tenants_of_others(balancer, dbname), caller.rows("SELECT tenant FROM orders")) == ([], [[b"a"]])
@@ -255,7 +259,7 @@ def test_a_function_that_lives_for_one_transaction(one_server, cluster, dbname):
         assert (tenants(other), tenants(caller)) == ([], ["a"])
 
 
-def test_a_change_at_the_server_is_noticed_within_ten_seconds(make_balancer, cluster):
+def test_a_change_at_the_server_is_noticed_when_the_database_is_used(make_balancer, cluster):
     """Each case has a database of its own, so that all wait at once."""
     harmless = "CREATE FUNCTION enter(v text) RETURNS void LANGUAGE plpgsql STABLE AS 'BEGIN END';"
     # case: (DDL before, DDL at the server, statement, whether it runs before the change is noticed)
@@ -285,7 +289,13 @@ def test_a_change_at_the_server_is_noticed_within_ten_seconds(make_balancer, clu
             next_session.execute("SELECT nothing('')")
             balancer.query("SELECT 1", dbname="in_use", application_name="early")
             old = set(cluster.primary.query(backends, [list(cases)]))
-            await_condition(lambda: not old & set(cluster.primary.query(backends, [list(cases)])), 10, "the connections are closed")
+
+            def are_closed():
+                for caller in callers.values():
+                    caller.execute("SELECT 1")
+                return not old & set(cluster.primary.query(backends, [list(cases)]))
+
+            await_condition(are_closed, 5, "the connections are closed")
         assert tenants(next_session) == []
         for name, (_, _, statement, _) in cases.items():
             assert tenants_of_others(balancer, name) == [], name

@@ -8,11 +8,12 @@ FUNCTION_STATE_SEED in the environment makes every test run that seed.
 import contextlib
 import os
 import random
+import time
 
 import psycopg
 import pytest
 
-from support.waiting import ConditionNotMet, await_condition
+from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -237,14 +238,10 @@ class Scenario:
         self.clients = [self.connect() for _ in range(CLIENTS)]
 
     def replace_directly(self, _):
-        """No function is called for the ten seconds that DIFFERENCES.md asks for, or until pgbalancer has closed its connections.
-        It keeps them if the new function can leave no state that the old one could not.
-        """
-        backends = "SELECT pid FROM pg_stat_activity WHERE datname = %s AND usename = 'app'"
-        pooled = {int(row["pool_backendpid"]) for row in self.balancer.show("POOL_POOLS") if row["database"] == self.dbname}
+        """No function is called for the two seconds that ROUTING.md asks for."""
         self.define_directly(self.any_function())
-        with contextlib.suppress(ConditionNotMet):
-            await_condition(lambda: not pooled & {pid for pid, in self.server.query(backends, [self.dbname])}, 10)
+        end = time.monotonic() + 2
+        await_condition(lambda: time.monotonic() > end)
 
     def limit_pins(self):
         """A step needs up to two of a worker's three connections, so only one client may stay pinned."""

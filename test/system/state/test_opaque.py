@@ -147,7 +147,7 @@ def test_the_catalog_query_trusts_no_search_path(cluster, dbname):
 
 
 def is_probed(client, cluster, dbname, statement):
-    """Whether pgbalancer asks the server what the statement has left. A function check may pass for a probe."""
+    """Whether pgbalancer asks the server what the statement has left. A check of the catalog may pass for a probe."""
     assert "E" not in kinds(client.query(statement))
     return not cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE datname = %s AND query = %s", [dbname, statement])
 
@@ -312,9 +312,10 @@ def test_what_is_set_out_of_sight_is_found_among_much_that_sets_nothing(module_b
 
 def test_a_time_out_for_the_clients_statements_ends_none_of_ours(two_servers, cluster, dbname):
     with connected(two_servers, dbname, options="-c statement_timeout=500ms") as client, cluster.primary.connect(dbname=dbname) as other:
+        client.query("CREATE TEMP TABLE gone (); DROP TABLE gone")
         client.query("DO $$BEGIN NULL; END$$")
         client.query("SELECT 1")
-        other.execute("BEGIN; LOCK TABLE pg_catalog.pg_depend IN ACCESS EXCLUSIVE MODE")  # the question needs it
+        other.execute("BEGIN; LOCK TABLE pg_catalog.pg_depend IN ACCESS EXCLUSIVE MODE")  # the probe of a temporary schema needs it
         client.send(fe.query("DO $$BEGIN NULL; END$$"))
         longer = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND clock_timestamp() - query_start > '700 ms'"
         await_condition(lambda: cluster.primary.query(longer), what="it is waited for")

@@ -106,6 +106,7 @@ TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
         {"CREATE OR REPLACE FUNCTION total() RETURNS int LANGUAGE sql AS 'SELECT 1'", "....?...."},
         {"CREATE FUNCTION later() RETURNS int RETURN 1", "......?.."}, // the trigger's text has named it all along
         {"CREATE EXTENSION citext", "........."},
+        {"CREATE EXTENSION tablefunc", "........."},
         {"CREATE EXTENSION own", "?????????"},
         {"CREATE RULE r AS ON DELETE TO other DO NOTHING", "?????????"},
     };
@@ -193,29 +194,97 @@ TEST(connections_are_renewed_only_for_new_state_or_unreported_ddl) {
     assert_false(workers.read(kCatalog).renew);
 }
 
-TEST(one_connection_checks_when_it_is_due_and_all_when_it_is_overdue) {
+// Runs a check that the server answers at once with this digest, or with an error if it is null.
+void check(Database &known, bool primary, int64_t time_ms, const char *digest) {
+    assert_true(known.start_check(primary, time_ms));
+    const CatalogDigest answer{.digest = digest != nullptr ? digest : ""};
+    known.take_check(primary, time_ms, time_ms, digest != nullptr ? &answer : nullptr);
+    (void)known.follow(0);
+}
+
+TEST(facts_expire_within_two_seconds_of_any_workers_last_check) {
     TwoWorkers workers;
     Database &known = workers.two;
-    const CatalogDigest same{.digest = "one"};
     const int64_t start_ms = now_ms() + 10;
-    assert_true(known.start_check(true, start_ms) && known.start_check(true, start_ms)); // until the first answer
-    known.take_check(true, start_ms, &same);
-    assert_false(known.start_check(true, start_ms + 4999) || known.start_check(false, start_ms + 5000));
-    assert_true(known.start_check(true, start_ms + 5000));
-    assert_false(known.start_check(true, start_ms + 5000));
-    assert_true(known.start_check(true, start_ms + 9000) && known.start_check(true, start_ms + 9000));
-    workers.one.take_check(true, start_ms + 9000, &same); // one worker's check counts for all
-    assert_false(known.start_check(true, start_ms + 9000));
+    assert_true(known.check_due_ms(true, 0) + Database::kCheckGraceMs <= 0); // until the worker's first check
+    check(known, true, start_ms, "one");
+    assert_true(known.check_due_ms(true, 0) + Database::kCheckGraceMs < start_ms + 2000);
+    assert_int_equal(known.check_due_ms(true, 300), start_ms + 300);
+    check(workers.one, true, start_ms + 1000, "one");
+    assert_int_equal(known.check_due_ms(true, 0), start_ms + 2000);
+    check(known, true, start_ms + 2000, nullptr);
+    assert_int_equal(known.check_due_ms(true, 0), start_ms + 2000);
+    check(known, false, start_ms + 2000, "one"); // a standby's answer counts only for standbys
+    assert_int_equal(known.check_due_ms(true, 0), start_ms + 2000);
+    assert_int_equal(known.check_due_ms(false, 0), start_ms + 3000);
+}
+
+TEST(one_connection_checks_at_a_time_unless_its_check_hangs) {
+    TwoWorkers workers;
+    const int64_t start_ms = now_ms() + 10;
+    assert_true(workers.one.start_check(true, start_ms));
+    assert_false(workers.one.start_check(true, start_ms) || workers.two.start_check(false, start_ms + 199));
+    assert_true(workers.two.start_check(true, start_ms + 200));
+}
+
+TEST(a_large_catalog_is_checked_less_often) {
+    TwoWorkers workers;
+    Database &known = workers.one;
+    assert_true(known.start_read(now_ms()));
+    CatalogSnapshot snapshot = test::snapshot_of(kCatalog, '|', "db");
+    snapshot.read_us = next_us();
+    snapshot.rows = 200'000;
+    known.finish_read(std::move(snapshot), 0, now_ms());
+    (void)known.follow(0);
+    const int64_t start_ms = now_ms() + 10;
+    check(known, true, start_ms, "one");
+    assert_true(known.check_due_ms(true, 0) > start_ms + 5000);
+    assert_int_equal(known.check_due_ms(true, 2000), start_ms + 2000);
+}
+
+TEST(expired_facts_know_no_statement) {
+    TwoWorkers workers;
+    for (const bool expired : {true, false}) {
+        workers.two.set_expired(expired);
+        assert_false(workers.two.is_current());
+        (void)workers.two.follow(0);
+        assert_string_equal(workers.verdicts().c_str(), expired ? "?????????" : ".........");
+    }
 }
 
 TEST(another_digest_makes_all_workers_distrust_the_snapshot_unless_a_standby_lags) {
     TwoWorkers workers;
-    const CatalogDigest other{.digest = "two"};
-    workers.one.take_check(false, now_ms() + 10, &other);
+    check(workers.one, false, now_ms() + 10, "two");
     assert_true(workers.two.is_current());
-    workers.one.take_check(true, now_ms() + 10, &other);
+    check(workers.one, true, now_ms() + 10, "two");
     (void)workers.two.follow(0);
     assert_string_equal(workers.verdicts().c_str(), "?????????");
+}
+
+TEST(a_table_made_directly_has_the_catalog_read_but_renews_no_connection) {
+    TwoWorkers workers;
+    check(workers.one, true, now_ms() + 1000, "one;more");
+    assert_true(workers.one.wants_read() && workers.two.is_current());
+    assert_false(workers.read(std::string(kCatalog) + "functions|one;more").renew);
+}
+
+TEST(sessions_wait_for_a_locked_catalog_for_one_second) {
+    TwoWorkers workers;
+    const int64_t start_ms = now_ms();
+    for (const int64_t time_ms : {start_ms, start_ms + 900}) {
+        assert_true(workers.two.start_read(time_ms));
+        workers.two.abandon_read(time_ms, Database::ReadFailure::locked);
+    }
+    assert_false(workers.one.is_locked(start_ms + 999));
+    assert_true(workers.one.is_locked(start_ms + 1000));
+    assert_false(workers.one.is_locked(start_ms + 5000)); // the lock may be gone
+}
+
+TEST(databases_whose_keys_meet_have_their_own_versions) {
+    TwoWorkers workers;
+    const CatalogVersionShm *first = &workers.shared.catalog_version(7);
+    assert_true(first != &workers.shared.catalog_version(7 + kCatalogVersions));
+    assert_true(first == &workers.shared.catalog_version(7));
 }
 
 TEST(an_overwritten_or_released_snapshot_is_not_read) {
