@@ -40,6 +40,14 @@ void Pools::take_catalog_news(Database &known) {
     const std::string implicit_function(known.facts.implicit_function());
     const bool had_too_many = known.too_many_settings;
     const Database::News news = known.follow(snapshot_rules(worker_.config()));
+    if (news.noticed) { // the snapshot comes late if the catalog is locked
+        for_each_connection([&known](ServerConnection &server) {
+            if (&server.pool().database_state() == &known && server.was_leased()) {
+                server.inspection().may_have_unknown_settings = true;
+                server.reset_before_next_lease();
+            }
+        });
+    }
     if (news.renew) {
         renew_after_change(known, news);
     }
@@ -72,7 +80,7 @@ void Pools::renew_after_change(const Database &known, const Database::News &news
         if (server->connection_settings().has_login_settings() && !server->keeps_locks()) {
             server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
         }
-        if (news.bypassed && server->idle_since_ms() >= news.after_ms) {
+        if (news.bypassed && inspection.may_have_unknown_settings && server->idle_since_ms() >= news.after_ms) {
             server->connection_settings().distrust_settings_after(news.probed_settings);
         }
     }
@@ -162,7 +170,6 @@ Subpool *Pools::subpool_for_check(ServerConnection &server) {
 bool Pools::confirm_facts(ServerConnection &server, int64_t &due_ms) {
     Database &known = server.pool().database_state();
     const uint64_t stamp = known.facts.stamp();
-    follow_catalog(known);
     const int64_t now_ms = worker_.now_ms();
     Subpool *other = subpool_for_check(server);
     const bool primary = other != nullptr || may_query_catalog_on(server);

@@ -75,6 +75,7 @@ bool Pools::note_outcome(ServerConnection &server, Refusable query, const std::o
 bool Pools::inspect(ServerConnection &server) {
     Database &known = server.pool().database_state();
     Inspection &inspection = server.inspection();
+    follow_catalog(known);
     if (inspection.outdated_ms != 0 && !replacements_.check_outdated(server)) {
         server.rest(Purpose::own, [&server](OwnAnswer &) { server.return_to_pool(); });
         return true;
@@ -87,7 +88,7 @@ bool Pools::inspect(ServerConnection &server) {
         return true;
     }
     if (inspection.reset_due || (inspection.has_shared_settings && !server.pool().shares_state())) {
-        inspection.reset_due = inspection.has_shared_settings = false;
+        inspection.reset_due = inspection.has_shared_settings = inspection.may_have_unknown_settings = false;
         // Unlike DISCARD ALL, this keeps locks and temporary tables.
         std::string sql = "RESET session_authorization; RESET role; RESET ALL";
         for (const ParameterSet::Entry &entry : server.connection_settings().login_settings()) {

@@ -38,14 +38,15 @@ class Worker;
 struct Inspection {
     // From this time on, the connection is inspected after a lease, and Database::kCheckGraceMs later also before one.
     int64_t next_ms = 0;
-    bool asks_for_temp_objects = false;    // the login probe has found a temporary schema
-    bool sequences_wanted = false;         // a session waits for the sequence values on this connection
-    int64_t replace_ms = INT64_MAX;        // at this time the connection is closed, as if by connection_max_age
-    int64_t outdated_ms = 0;               // when the default settings first changed after the login, or 0
-    bool discard_due = false;              // a changed function may have left state on the connection
-    bool reset_due = false;                // the settings and the role are to be reset
-    bool has_shared_settings = false;      // likewise, but not while the pool shares state
-    std::vector<FoundState> connect_state; // what connect_query has left; it pins no session
+    bool asks_for_temp_objects = false;     // the login probe has found a temporary schema
+    bool sequences_wanted = false;          // a session waits for the sequence values on this connection
+    int64_t replace_ms = INT64_MAX;         // at this time the connection is closed, as if by connection_max_age
+    int64_t outdated_ms = 0;                // when the default settings first changed after the login, or 0
+    bool discard_due = false;               // a changed function may have left state on the connection
+    bool reset_due = false;                 // the settings and the role are to be reset
+    bool has_shared_settings = false;       // likewise, but not while the pool shares state
+    bool may_have_unknown_settings = false; // from a function that was changed directly; until the next reset
+    std::vector<FoundState> connect_state;  // what connect_query has left; it pins no session
     bool login_probed = false;
     bool connect_query_due = false;
     bool connect_query_ran = false; // the probe that follows connect_query is due

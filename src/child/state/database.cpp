@@ -126,7 +126,9 @@ Database::News Database::follow(uint64_t rules) {
             newer = std::make_unique<CatalogSnapshot>(CatalogSnapshot::from_bytes(bytes));
         }
     }
-    const News news = newer && newer->read_us > before_us ? take(std::move(*newer)) : News();
+    News news = newer && newer->read_us > before_us ? take(std::move(*newer)) : News();
+    const int64_t bypass_us = version.bypassed_us.load(std::memory_order_acquire);
+    news.noticed = std::exchange(seen_bypass_us_, bypass_us) != bypass_us && before_us != 0 && bypass_us >= before_us;
     facts.follow_ddl(shared_.definition_marks(),
                      expired_ ? INT64_MAX : version.unbounded_us.load(std::memory_order_acquire));
     forget_sequences_since(before_us);

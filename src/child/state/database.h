@@ -78,8 +78,9 @@ class Database {
     bool is_current() const { return seen_version_ == version.version.load(std::memory_order_acquire); }
     uint64_t seen_version() const { return seen_version_; }
     uint64_t seen_definitions() const { return seen_definitions_; } // CatalogVersionShm::definitions
-    // What a new snapshot means for the server connections.
+    // What direct DDL or a new snapshot means for the server connections.
     struct News {
+        bool noticed = false;       // code was changed directly at the server; the snapshot may still be missing
         bool renew = false;         // code may have run on them without the right probe
         bool bypassed = false;      // that code was changed directly at the server
         int64_t after_ms = 0;       // and after this time
@@ -191,6 +192,7 @@ class Database {
     uint64_t seen_version_ = UINT64_MAX;
     uint64_t seen_definitions_ = 0;
     uint64_t seen_snapshot_ = 0;
+    int64_t seen_bypass_us_ = 0;
     std::unique_ptr<CatalogSnapshot> just_read_; // from finish_read() until follow()
 
     bool used_ = false;      // since this worker last read the catalog

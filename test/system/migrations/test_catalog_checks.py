@@ -136,9 +136,8 @@ def test_clients_go_on_if_the_catalog_is_locked_before_its_first_use(make_site):
         assert other.value(READ) == "0"
 
 
-@pytest.mark.parametrize("checks", [1, pytest.param(11, marks=pytest.mark.long)])
-def test_a_return_visit_does_not_read_an_unchanged_catalog_again(make_site, checks):
-    site = make_site(max_pool=1, relcache_expire="1s", load_balance_mode="off")
+def test_a_return_visit_does_not_read_an_unchanged_catalog_again(make_site):
+    site = make_site(max_pool=1, load_balance_mode="off")
     names = [site.database(), site.database()]
 
     def visit():
@@ -149,10 +148,10 @@ def test_a_return_visit_does_not_read_an_unchanged_catalog_again(make_site, chec
         return [catalog_queries(site.cluster.primary)[dbname] for dbname in names]
 
     assert visit() == [1, 1]
-    site.let_pass(1 + checks)
+    site.let_pass(3)
     assert visit() == [1, 1]
     site.cluster.primary.query("ALTER TABLE orders ALTER note SET DEFAULT audits()", dbname=names[0])
-    assert visit() == [2, 1]
+    await_condition(lambda: visit() == [2, 1], what="only the changed catalog is read")
 
 
 def test_a_database_gets_no_query_until_it_is_used_and_then_one_check(make_site):

@@ -44,6 +44,15 @@ def test_a_function_changed_before_the_lock_sets_for_its_caller_only(balancer, c
     assert (other.value(TENANT), caller.value(TENANT)) == ("", "1")
 
 
+def test_a_setting_from_before_the_lock_is_removed_without_a_snapshot(balancer, cluster, dbname, raw):
+    caller, other = raw(balancer), raw(balancer)
+    await_catalog(caller, "notes")
+    cluster.primary.query(ENTER.format("SET app.tenant = 1;"), dbname=dbname, user="app")
+    with locked_beyond_the_timeout(cluster, dbname, lambda: other.rows("SELECT 1")):
+        caller.rows("SELECT enter()")
+        await_condition(lambda: other.value(TENANT) == "", 5, "the change is noticed")
+
+
 @pytest.mark.since_postgres(17)
 def test_a_lock_at_the_first_login_does_not_hide_a_login_trigger(balancer, cluster, dbname, raw):
     cluster.primary.query(LOGIN_TRIGGER, dbname=dbname)
