@@ -3,8 +3,8 @@
 // A *standby session* takes ordinary leases, so cursors, pins and probes work as on the primary. Only the start of a
 // transaction differs: the session chooses its node, and waits (Wait::replay) until that node has all earlier commits.
 //
-// Such sessions have pools of their own (Pool::is_for_standbys()), whose connections are read-only from their login. A
-// session keeps the target with which it has logged in.
+// Such sessions have pools of their own (Pool::is_for_standbys()). Those connections are read-only from their login.
+// A session keeps the target with which it has logged in.
 #pragma once
 
 #include "child/routing/router.h"
@@ -28,7 +28,7 @@ void resume_standby_session(Session &session, int64_t poll_us);
 int64_t standby_wait_began_ms(const Session &session);
 // For EXPLAIN ROUTE. The node is -1 if the session has none to wait for.
 Route expected_standby_route(Session &session);
-// Whether this is a standby session whose present connection leads to a standby.
+// Whether this is a standby session, and its present connection leads to a standby.
 bool runs_on_standby(const Session &session);
 
 // A snapshot can be imported only at its own server. If the statement exports one, new sessions of the same client

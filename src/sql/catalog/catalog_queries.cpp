@@ -77,6 +77,7 @@ FROM (SELECT true, xmin::text::int8, pronamespace FROM pg_proc WHERE oid >= 1638
   UNION ALL SELECT false, hashnameextended(nspname, oid::int8), oid FROM pg_namespace WHERE nspname !~ '^pg_toast'
   UNION ALL SELECT false, oid::int8, adrelid FROM pg_attrdef
   UNION ALL SELECT false, oid::int8, connamespace FROM pg_constraint WHERE contype = 'c'
+  UNION ALL SELECT false, seqrelid::int8, seqrelid FROM pg_sequence WHERE seqcache > 1
   UNION ALL SELECT false, oid::int8, 0::oid FROM pg_cast WHERE oid >= 16384
   UNION ALL SELECT false, oid::int8, 0::oid FROM pg_amproc WHERE oid >= 16384
   UNION ALL SELECT false, xmin::text::int8, oprnamespace FROM pg_operator WHERE oid >= 16384

@@ -160,6 +160,8 @@ def test_the_digest_changes_with_all_that_a_snapshot_shows(cluster, dbname):
         "CREATE OPERATOR === (FUNCTION = int4eq, LEFTARG = int, RIGHTARG = int)",
         "CREATE CAST (pair AS int) WITH INOUT",
         "CREATE SCHEMA s",
+        "CREATE SEQUENCE numbers",
+        "ALTER SEQUENCE numbers CACHE 20",
         "ALTER TABLE t SET SCHEMA s",
     ]
     with cluster.primary.connect(dbname=dbname) as direct:
