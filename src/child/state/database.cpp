@@ -319,7 +319,8 @@ int64_t Database::confirmed_ms(bool primary) const {
 }
 
 int64_t Database::check_interval_ms() const {
-    const auto rows = static_cast<int64_t>(facts.snapshot().rows);
+    // With a user's type, the check also scans pg_attribute.
+    const auto rows = static_cast<int64_t>(facts.snapshot().rows) * (facts.snapshot().types.empty() ? 1 : 2);
     return std::max(kCheckIntervalMs, kCheckTimeShare * rows / kSnapshotRowsPerCheckMs - kCheckGraceMs);
 }
 
