@@ -16,6 +16,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr std::chrono::milliseconds kCheckPollTime{2};
+constexpr int64_t kLastingMs = 500;
 
 bool is_lock_timeout(const Error &error) { return error.sqlstate == "55P03"; }
 
@@ -195,12 +196,12 @@ bool Pools::confirm_facts(ServerConnection &server, int64_t &due_ms) {
     return true;
 }
 
-// Planning takes most of a small catalog's check. A connection that was never lent may be closed before its next check.
+// Planning takes most of a small catalog's check, so it is prepared on a connection that is likely to last.
 void Pools::send_check(ServerConnection &server) {
     Database &known = server.pool().database_state();
     OwnRequest request;
-    if (server.was_leased() && known.facts.loaded() && !known.facts.snapshot().restricts_set_config &&
-        !server.pool().is_behind_pooler()) {
+    if (worker_.now_ms() - server.opened_ms() >= kLastingMs && known.facts.loaded() &&
+        !known.facts.snapshot().restricts_set_config && !server.pool().is_behind_pooler()) {
         for (const std::string_view sql : catalog_digest_batch()) {
             request.batch.push_back({worker_.own_statement(sql)});
         }
