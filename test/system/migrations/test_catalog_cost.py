@@ -10,7 +10,16 @@ import pytest
 
 from support import frontend, processes
 from support.balancer import PgBalancer
-from support.catalog_queries import CATALOG_QUERY, NEWER_SELECTS, TOO_DEEP, catalog_checks, catalog_queries, log_entries, reporting_client, route_of
+from support.catalog_queries import (
+    CATALOG_QUERY,
+    NEWER_SELECTS,
+    TOO_DEEP,
+    catalog_checks,
+    catalog_queries,
+    log_entries,
+    reporting_client,
+    route_of,
+)
 from support.holding_proxy import HoldingProxy
 from support.paths import postgres_major
 from support.postgres import PostgresCluster
