@@ -143,7 +143,8 @@ void bypass_restore_command(RunningOperation &op, Follower &follower) {
 bool follows_a_standby(const RunningOperation &op, const ServerAddress &source) {
     for (int node = 0; node < op.node_count(); node++) {
         const NodeSnapshot seen = op.snapshot(node);
-        if (op.address(node) == source && node != op.operation.old_primary && seen.status == NodeStatus::up) {
+        if (op.address(node) == source && node != op.operation.old_primary && node != op.left_behind_at &&
+            seen.status == NodeStatus::up) {
             return true;
         }
     }

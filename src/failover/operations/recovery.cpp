@@ -33,7 +33,8 @@ class Recovery {
         const bool cannot_follow = op_.force && op_.snapshot(node_).fault == NodeFault::diverged;
         if (!cannot_follow && !receives_from(op_, node_, primary_)) {
             op_.reporter.progress(0, fmt::format("pointing {} to {}", op_.name(node_), op_.name(primary_)));
-            const std::string problem = follow(op_, std::span(&node_, 1), primary_, Cascading::ended);
+            const Cascading cascading = op_.left_behind_at >= 0 ? Cascading::kept : Cascading::ended;
+            const std::string problem = follow(op_, std::span(&node_, 1), primary_, cascading);
             if (problem.empty()) {
                 return finish();
             }

@@ -142,7 +142,8 @@ RunningOperation::RunningOperation(OperationContext &context, Surroundings &surr
       reporter(surroundings, std::move(context.control), context.operation.id), operation(context.operation),
       force(context.force), terminate(context.terminate), system_identifier(context.system_identifier),
       restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
-      given_up_us(context.given_up_us), cascading(context.cascading), lost_primary(find_lost_primary(context)) {}
+      given_up_us(context.given_up_us), left_behind_at(context.left_behind_at), cascading(context.cascading),
+      lost_primary(find_lost_primary(context)) {}
 
 bool RunningOperation::await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
                              std::chrono::milliseconds interval) {

@@ -89,6 +89,7 @@ class RunningOperation {
     const bool needs_permission; // for this and `resumes`, see OperationContext
     const bool resumes;
     const int64_t given_up_us;
+    const int left_behind_at;
     const std::vector<int> cascading;
     // The primary that the operation replaces, or -1. Unlike operation.old_primary, it is also known if that server has
     // been down since pgbalancer started.

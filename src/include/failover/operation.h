@@ -55,6 +55,7 @@ struct OperationContext {
     bool needs_permission = false;   // other pgbalancers have to agree before a server is promoted
     bool resumes = false;            // resumes the promotion of `operation.node`, which may already be complete
     int64_t given_up_us = 0;         // auto_recovery must not overwrite commits after this time; 0 = no limit
+    int left_behind_at = -1;         // a recovery ends only a cascade from this former primary; -1 = it ends any
     std::vector<int> cascading = {}; // the standbys that stream from another server than the last primary
     std::string obstacle = {};       // if not empty, the operation fails at once with this message
 };

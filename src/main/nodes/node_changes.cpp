@@ -83,6 +83,7 @@ void NodeTable::recovered(int index) {
     }
     at(index).probation_ends_at = 0ns;
     at(index).losses = 0;
+    at(index).last_followed = id(primary_);
     update_status();
 }
 

@@ -73,6 +73,23 @@ void NodeTable::note_missed_wal() {
     }
 }
 
+void NodeTable::note_left_behind() {
+    for (int i = 0; i < size() && primary_ >= 0; i++) {
+        Node &node = at(i);
+        const bool is_up = node.server.status == NodeStatus::up;
+        const bool has_current_wal = is_up && node.seen.receiving &&
+                                     (node.seen.timeline == 0 || node.seen.timeline >= lineage_.history.timeline);
+        if (i == primary_ || find_id(node.last_followed) < 0 || (has_current_wal && !node.is_left_behind)) {
+            node.last_followed = id(primary_);
+        }
+        const bool was_absent = node.is_left_behind || (node.checked && !is_up);
+        const bool is_left_behind = was_absent && node.last_followed != id(primary_) && node.last_followed != id(i);
+        if (std::exchange(node.is_left_behind, is_left_behind) != is_left_behind) {
+            urgency_ = std::max(urgency_, Urgency::soon);
+        }
+    }
+}
+
 // Remembers how much WAL each standby has had. An earlier value may be from an older timeline, so the accepted position
 // limits it.
 void NodeTable::note_stored_wal() {

@@ -122,6 +122,9 @@ void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     for (const SavedNode &then : saved.nodes) {
         if (const int index = find(then); index >= 0 && primary != saved.nodes.end() && find(*primary) >= 0) {
             at(index).has_cascaded = then.cascades;
+            at(index).is_left_behind = names_node(then.left_behind_at);
+            at(index).last_followed =
+                own_number(at(index).is_left_behind ? then.left_behind_at : saved.primary, saved.nodes);
         }
     }
     saved_history_ = lineage_.history;
@@ -455,6 +458,7 @@ bool NodeTable::update_status() {
     }
     choose_primary(all);
     advance_history();
+    note_left_behind();
     note_replication_mode();
     update_promise();
     const int reported = std::exchange(reported_primary_, primary_);

@@ -41,14 +41,15 @@ struct SavedNode {
     bool at_once = false; // with `drain_timeout`, the arguments of the detach; see NodeTable::detach()
     std::chrono::seconds drain_timeout{0};
     bool diverged = false;
-    bool own_wal = false;              // see has_own_wal() in failover/history.h
-    bool missed_wal = false;           // see NodeSnapshot
-    bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
-    bool former_primary = false;       // see NodeSnapshot; never agreed either
-    bool synchronous = false;          // see observed_holders()
-    uint64_t stored_lsn = 0;           // see NodePosition; not agreed, because the heartbeats carry it
-    std::optional<double> weight = {}; // set by an operator
-    double configured_weight = 0;      // the configured weight that `weight` overrides
+    bool own_wal = false;                      // see has_own_wal() in failover/history.h
+    bool missed_wal = false;                   // see NodeSnapshot
+    bool cascades = false;                     // see NodeTable::cascades(); only in the state file, and never agreed
+    bool former_primary = false;               // see NodeSnapshot; never agreed either
+    NodeNumber left_behind_at = kNoNodeNumber; // see NodeTable::left_behind_at(); never agreed either
+    bool synchronous = false;                  // see observed_holders()
+    uint64_t stored_lsn = 0;                   // see NodePosition; not agreed, because the heartbeats carry it
+    std::optional<double> weight = {};         // set by an operator
+    double configured_weight = 0;              // the configured weight that `weight` overrides
 };
 
 // The record of synchronous_mode; see SynchronousPromise. Servers are named by "host:port".
@@ -115,6 +116,9 @@ class NodeTable {
     // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
     // the start, the saved state answers.
     bool cascades(int index) const;
+    // If the standby was down when the primary changed, returns the former primary that it may still point to. The
+    // standby can get new WAL through that server, but cannot confirm commits there. Otherwise returns -1.
+    int left_behind_at(int index) const { return at(index).is_left_behind ? find_id(at(index).last_followed) : -1; }
     bool is_former_primary(int index) const { return at(index).published.former_primary; }
     // The wall-clock time up to which the node was seen to have all of the primary's commits; 0 = not since the start.
     int64_t complete_until_us(int index) const { return at(index).complete_until_us; }
@@ -236,10 +240,12 @@ class NodeTable {
         int losses = 0; // losses in a row, each soon after the previous return
         // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
-        bool own_wal = false;           // see has_own_wal() in failover/history.h
-        bool has_cascaded = false;      // cascades() when the state was saved; false once a primary has been seen
-        uint64_t stored_lsn = 0;        // the highest NodePosition::stored_lsn of the node as a standby
-        bool has_stored_wal = false;    // the node is seen to have that position now
+        bool own_wal = false;        // see has_own_wal() in failover/history.h
+        bool has_cascaded = false;   // cascades() when the state was saved; false once a primary has been seen
+        bool is_left_behind = false; // see left_behind_at()
+        NodeNumber last_followed = kNoNodeNumber; // the primary at the time when the node last received current WAL
+        uint64_t stored_lsn = 0;                  // the highest NodePosition::stored_lsn of the node as a standby
+        bool has_stored_wal = false;              // the node is seen to have that position now
         uint64_t missed_lsn = 0;        // the accepted position when the node was last down; 0 = it has caught up since
         uint32_t diverged_timeline = 0; // the timeline on which the node was a second primary; 0 = not known
         int64_t second_primary_since_us = 0; // when the node was first seen as a second primary; 0 = it is not one
@@ -298,6 +304,7 @@ class NodeTable {
     void take_history_of_peers(const AcceptedHistory &history);
     void forget_what_is_hidden();
     void note_missed_wal();
+    void note_left_behind();
     void note_stored_wal();
     void advance_history();
     void note_unproven(std::span<const ClusterNode> members);

@@ -260,6 +260,9 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     fields.rare_flag("missed_wal", node.missed_wal);
     fields.rare_flag("cascades", node.cascades);
     fields.rare_flag("former_primary", node.former_primary);
+    if (!fields.writing() || names_node(node.left_behind_at)) {
+        fields.node("left_behind_at", node.left_behind_at);
+    }
     fields.flag("synchronous", node.synchronous);
     if (!fields.writing() || node.stored_lsn != 0) {
         fields.number("stored_lsn", node.stored_lsn);
@@ -436,6 +439,7 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
     for (SavedNode &node : state.nodes.nodes) {
         node.cascades = nodes.cascades(nodes.find_id(node.id));
         node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));
+        node.left_behind_at = nodes.id(nodes.left_behind_at(nodes.find_id(node.id)));
     }
     const auto number_at = [&shared](int index) { return id_of_node(shared, index); };
     for (const Schedule &schedule : shared.schedules()) {

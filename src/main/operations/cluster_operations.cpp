@@ -213,16 +213,19 @@ NextCheck ClusterOperations::check_rejoin() {
                            // WAL from an old timeline does not count: it comes from a replaced primary.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
                            .timeline = seen.timeline,
-                           .cascades = parts_.nodes.cascades(static_cast<int>(i)),
+                           .is_left_behind = parts_.nodes.left_behind_at(static_cast<int>(i)) >= 0,
                            .is_disconnected = answers["disconnected"] == "true"};
             // A failover that was given up may have pointed the standby at its successor.
-            standbys[i].is_disconnected |= has_second_primary && !standbys[i].cascades && seen.timeline <= timeline;
+            standbys[i].is_disconnected |=
+                has_second_primary && !parts_.nodes.cascades(static_cast<int>(i)) && seen.timeline <= timeline;
         }
     }
     rejoin_.forget(primary);
     const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, timeline, monotonic_now());
     if (decision.node >= 0) {
-        begin_automatic(OperationKind::recovery, decision.node, primary);
+        const bool has_sender = standbys[decision.node].receiving;
+        begin_automatic(OperationKind::recovery, decision.node, primary,
+                        has_sender ? parts_.nodes.left_behind_at(decision.node) : -1);
     }
     // Polled: no message announces new answers.
     constexpr auto kAnswersPoll = 2s;
@@ -286,8 +289,8 @@ void ClusterOperations::log_withheld_recovery() {
     }
 }
 
-void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_primary) {
-    const StartResult begun = begin(kind, node, old_primary, {});
+void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_primary, int left_behind_at) {
+    const StartResult begun = begin(kind, node, old_primary, {.left_behind_at = left_behind_at});
     if (begun.code != AnswerCode::begun) {
         log_at(LogLevel::error, "{}: {}", name_of(kind), begun.message);
     }
@@ -528,6 +531,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .needs_permission = watchdog_ != nullptr,
                 .resumes = options.resumes,
                 .given_up_us = options.given_up_us,
+                .left_behind_at = options.left_behind_at,
                 .cascading = cascading};
     };
     ChildSpec spec;

@@ -170,7 +170,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::vector<RecoveryCandidate> recovery_candidates() const;
     NextCheck check_auto_recovery();
     void log_withheld_recovery();
-    void begin_automatic(OperationKind kind, int node, int old_primary);
+    void begin_automatic(OperationKind kind, int node, int old_primary, int left_behind_at = -1);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     NextCheck failover_due();
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
@@ -183,8 +183,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         bool force = false;
         bool terminate = false;
         RestartOptions restart = {};
-        bool resumes = false; // for this field and the next, see OperationContext
+        bool resumes = false; // for this field and the next two, see OperationContext
         int64_t given_up_us = 0;
+        int left_behind_at = -1;
         std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
         bool asks_first = false;
     };

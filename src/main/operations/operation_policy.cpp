@@ -87,16 +87,17 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
     for (size_t i = 0; i < nodes.size(); i++) {
         Node &node = nodes_[i];
         if (!nodes[i].standby) {
-            node.was_left_behind = node.timeline.value_or(timeline) < timeline && !node.cascades;
-        } else if (nodes[i].receiving && !node.was_left_behind) {
+            node.idle_since.reset();
+            continue;
+        }
+        if (nodes[i].receiving && !nodes[i].is_left_behind) {
             node = {};
-            node.cascades = nodes[i].cascades;
             node.timeline = std::max(nodes[i].timeline, timeline);
         } else if (!node.timeline) {
             node.timeline = std::max(nodes[i].timeline, 1U);
         }
         const bool is_disconnected = nodes[i].is_disconnected && !nodes[i].receiving;
-        if (!nodes[i].standby || (node.timeline >= timeline && !is_disconnected)) {
+        if (node.timeline >= timeline && !is_disconnected && !nodes[i].is_left_behind) {
             node.idle_since.reset();
             continue;
         }
@@ -108,7 +109,6 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
             decision.check_at = earliest(decision.check_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
-            node.was_left_behind = false;
             node.repointed_to = primary;
             node.repointed_at = now;
         }

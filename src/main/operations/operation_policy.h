@@ -69,7 +69,7 @@ struct StandbyView {
     bool standby = false; // the server answers and reports that it is a standby
     bool receiving = false;
     uint32_t timeline = 0;        // 0 = not known
-    bool cascades = false;        // see NodeTable::cascades()
+    bool is_left_behind = false;  // see NodeTable::left_behind_at()
     bool is_disconnected = false; // a failover has made its primary_conninfo lead nowhere
 };
 
@@ -81,8 +81,9 @@ struct RejoinDecision {
 class RejoinWatch {
   public:
     // `primary` is a number that changes with the primary, which writes `timeline`. A standby that has not streamed
-    // that timeline, and receives no WAL for 7 s, is repointed. If that does not help, the attempt is repeated only
-    // every 5 minutes, unless the primary changes or the standby receives WAL in between.
+    // that timeline, and receives no WAL for 7 s, is repointed. So is a standby that was left behind. If that does not
+    // help, the attempt is repeated only every 5 minutes, unless the primary changes or the standby receives WAL in
+    // between.
     RejoinDecision check(std::span<const StandbyView> nodes, uint64_t primary, uint32_t timeline,
                          std::chrono::nanoseconds now);
     // Call this for the primary, and for a node that was recovered.
@@ -90,10 +91,6 @@ class RejoinWatch {
 
   private:
     struct Node {
-        bool cascades = false; // when the standby last streamed
-        // A direct standby was down at a promotion. It may get the new timeline through the old primary, but cannot
-        // confirm commits there.
-        bool was_left_behind = false;
         std::optional<std::chrono::nanoseconds> idle_since;
         // The timeline that the standby last streamed, or else had when it was first seen. Its present one proves
         // nothing, because that may come from an archive.

@@ -53,10 +53,9 @@ def test_an_absent_standby_and_the_old_primary_find_their_wal_after_a_failover(m
     old.kill()
     assert await_outcome(balancer, "failover").startswith("succeeded")
     write_segments(new, 3)
-    absent.start()
-    assert await_outcome(balancer, "recovery").startswith("succeeded")
     assert balancer.command("ctl", "recover", "0").returncode == 0
-    assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    absent.start()
     await_all_slots(moving, 1)
     assert moving.await_same_rows("written", 30) == 6
     assert "pg_rewind: Done" in balancer.log_text() and "base backup" not in balancer.log_text()

@@ -1,12 +1,14 @@
 """Servers that are stopped and started without pgbalancer, as by a package update or a reboot."""
 
+import contextlib
 import signal
 import time
 
 import pytest
 
+from support.balancer import PgBalancer
 from support.inspection import ctl, health
-from support.moving_cluster import await_outcome, await_writes, cascade, end, outcomes, primary_of, recovery, status_of
+from support.moving_cluster import ADMIN, MovingCluster, await_outcome, await_writes, cascade, end, outcomes, primary_of, recovery, status_of
 from support.rest_client import RestClient
 from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
@@ -161,3 +163,56 @@ def test_a_standby_that_was_down_during_a_switchover_follows_the_new_primary(mov
     await_condition(lambda: status_of(balancer, 0) == "up")
     moving.nodes[2].start()
     await_condition(lambda: moving.nodes[1].scalar("SELECT count(*) FROM pg_stat_replication") == 2, 40)
+
+
+def miss_failover(moving, leader) -> None:
+    """Node 2 is down while node 1 replaces node 0, and while node 0 is recovered."""
+    end(moving.nodes[2], signal.SIGINT)
+    await_condition(lambda: status_of(leader, 2) == "down")
+    replace_primary(moving, leader)
+    ctl(leader, "recover", "0", "--wait", "60")
+
+
+def await_direct_standbys(primary, count: int) -> None:
+    await_condition(lambda: primary.scalar("SELECT count(*) FROM pg_stat_replication") == count, 40, "the standbys follow the primary")
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_a_standby_that_missed_a_failover_is_redirected_after_a_restart_of_pgbalancer(moving, guards, count):
+    leader, *others = guards(count, **recovery(moving))
+    miss_failover(moving, leader)
+    leader.stop()
+    if not others:
+        leader.start()
+    moving.nodes[2].start()
+    await_direct_standbys(moving.nodes[1], 2)
+
+
+def test_a_standby_that_missed_a_failover_is_redirected_although_it_once_cascaded(moving, guard):
+    """The servers' last answers still show the cascade when the standby stops."""
+    cascade(moving, 2, 1)
+    balancer = guard(**recovery(moving))
+    await_condition(lambda: '"cascades"' in (balancer.directory / "pgbalancer.state").read_text(), 30)
+    cascade(moving, 2, 0)
+    await_direct_standbys(moving.primary, 2)
+    miss_failover(moving, balancer)
+    moving.nodes[2].start()
+    await_direct_standbys(moving.nodes[1], 2)
+
+
+def test_a_cascading_standby_that_missed_a_switchover_keeps_its_source(session_directory):
+    cluster = MovingCluster(session_directory, standbys=3)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(cluster.stop)
+        cascade(cluster, 3, 2)
+        absent = cluster.nodes[3]
+        source = absent.scalar("SHOW primary_conninfo")
+        balancer = PgBalancer(session_directory, cluster, switchover_via_sql="on", **ADMIN)
+        cleanup.callback(balancer.stop)
+        await_writes(balancer)
+        end(absent, signal.SIGINT)
+        await_condition(lambda: status_of(balancer, 3) == "down")
+        ctl(balancer, "promote", "1", "--wait", "60")
+        absent.start()
+        assert await_outcome(balancer, "recovery").startswith("succeeded")
+        assert absent.scalar("SHOW primary_conninfo") == source

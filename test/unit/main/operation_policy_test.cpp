@@ -85,6 +85,7 @@ TEST(a_failing_node_does_not_hold_up_another) {
 constexpr StandbyView kReceives{.standby = true, .receiving = true};
 constexpr StandbyView kIdle{.standby = true};
 constexpr StandbyView kDisconnected{.standby = true, .is_disconnected = true};
+constexpr StandbyView kLeftBehind{.standby = true, .receiving = true, .timeline = 2, .is_left_behind = true};
 constexpr StandbyView kNone{}; // down, or a primary
 
 struct Moment {
@@ -112,6 +113,8 @@ TEST(an_idle_standby_is_repointed) {
           {309s, {kNone, kIdle}, 1, -1, 608s}}},
         {"and again when the primary has changed",
          {{1s, {kNone, kIdle}, 1, -1, 8s}, {8s, {kNone, kIdle}, 1, 1, 0s}, {99s, {kNone, kIdle}, 2, 1, 0s}}},
+        {"when it was left behind, although it receives",
+         {{1s, {kLeftBehind}, 1, -1, 8s}, {8s, {kLeftBehind}, 1, 0, 0s}, {9s, {kLeftBehind}, 1, -1, 308s}}},
         {"not without a promotion", {{1s, {kIdle}, 0, -1, 0s}, {99s, {kIdle}, 0, -1, 0s}}},
         {"unless a failover has disconnected it",
          {{1s, {kReceives}, 0, -1, 0s}, {2s, {kDisconnected}, 0, -1, 9s}, {9s, {kDisconnected}, 0, 0, 0s}}},
