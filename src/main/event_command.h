@@ -39,7 +39,7 @@ class EventCommand {
     const Config &config_;
     const SharedState &shared_;
     uint64_t seen_event_;
-    std::set<int> lost_;           // indexes of the nodes whose loss has been reported
+    std::set<int> lost_;           // indexes of the nodes that were reported as lost
     bool failover_failed_ = false; // reported since there last was a primary; the retries are not reported
     std::deque<EnvironmentVariables> waiting_;
     pid_t pid_ = 0;

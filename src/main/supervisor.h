@@ -178,7 +178,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     PasswordService passwords_;
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
     EventCommand event_command_{parts_.title, config_, shared_};
-    SlotKeeper slots_{parts_.title, config_, shared_, watch_};
+    SlotKeeper slots_{parts_.title, config_, shared_, nodes_, watch_};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;

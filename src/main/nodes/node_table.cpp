@@ -110,6 +110,7 @@ void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     epoch_ = saved.epoch;
     lineage_.history = saved.history;
     promise_ = saved.promise;
+    has_slots_ = saved.has_slots;
     remember_standbys(saved);
     for (const SavedNode &then : saved.nodes) {
         if (const int index = find(then); id(index) == then.id && index >= 0) {
@@ -177,6 +178,12 @@ SavedNodes NodeTable::saved_nodes() const {
                                 .configured_weight = node.configured_weight});
     }
     return result;
+}
+
+void NodeTable::note_slots(bool has_slots) {
+    if (std::exchange(has_slots_, has_slots) != has_slots) {
+        urgency_ = std::max(urgency_, Urgency::soon);
+    }
 }
 
 void NodeTable::configure(const Config &config) {

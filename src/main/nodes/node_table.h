@@ -71,6 +71,7 @@ struct SavedNodes {
     bool synchronous_unknown = false;
     std::vector<SavedNode> nodes;
     SavedPromise promise = {};
+    bool has_slots = false; // see NodeTable::has_slots(); only in the state file
 };
 
 class NodeTable {
@@ -204,6 +205,10 @@ class NodeTable {
     void note_agreed(const SavedPromise &promise);
     // Call this when a hold has changed, or the health process has made a proposal. check() includes it.
     void update_promise();
+    // True from the time when use_slots is on until its slots are removed. Other node slots may be another
+    // pgbalancer's.
+    bool has_slots() const { return has_slots_; }
+    void note_slots(bool has_slots);
     // One line per node, for the status file.
     std::string description() const;
 
@@ -358,6 +363,7 @@ class NodeTable {
     RememberedStandbys remembered_;
     SynchronousMode wanted_mode_ = SynchronousMode::off;
     bool has_peers_ = false; // use_watchdog
+    bool has_slots_ = false;
     SavedPromise promise_;
     SavedPromise stored_promise_;
     SynchronousRecord record_; // `promise_`, as it is published

@@ -360,6 +360,7 @@ void map_state(JsonFields &fields, SavedState &state) {
     fields.number("version", version);
     map_fields(fields, state.nodes);
     fields.number("maintenance_since_us", state.maintenance_since_us);
+    fields.rare_flag("has_slots", state.nodes.has_slots);
     fields.list("nodes", state.nodes.nodes);
     fields.list("operations", state.operations);
     fields.list("events", state.events);
@@ -436,6 +437,7 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
                      .maintenance_since_us = shared.maintenance_since_us(),
                      .schedules = {}};
     state.nodes.history = nodes.latest_history();
+    state.nodes.has_slots = nodes.has_slots();
     for (SavedNode &node : state.nodes.nodes) {
         node.cascades = nodes.cascades(nodes.find_id(node.id));
         node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));

@@ -16,8 +16,8 @@ constexpr std::chrono::seconds kSlotPeriodAfterNews{1};
 } // namespace
 
 void SlotKeeper::check(bool may_run) {
-    has_slots_ = has_slots_ || keeps_node_slots(config_);
-    const bool is_needed = has_slots_ || config_.synchronous_mode != SynchronousMode::off;
+    nodes_.note_slots(nodes_.has_slots() || keeps_node_slots(config_));
+    const bool is_needed = nodes_.has_slots() || config_.synchronous_mode != SynchronousMode::off;
     if (!is_needed || !may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
         control_.reset();
@@ -29,7 +29,7 @@ void SlotKeeper::check(bool may_run) {
     }
     began_ = monotonic_now();
     seen_event_ = shared_.last_event();
-    if (!has_slots_ && standbys_to_name(last_answers(shared_, config_)).empty()) {
+    if (!nodes_.has_slots() && standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
     if (const Status started = start(); !started) {
@@ -52,7 +52,7 @@ Status SlotKeeper::start() {
                                                 .operation = operation,
                                                 .commands = no_commands,
                                                 .needs_permission = config_.use_watchdog},
-                                               last_, has_slots_));
+                                               last_, nodes_.has_slots()));
     };
     const Result<pid_t> pid = fork_child(
         title_,
@@ -72,7 +72,7 @@ bool SlotKeeper::reap(pid_t pid, int wait_status) {
     pid_ = 0;
     control_.reset();
     last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
-    has_slots_ = has_slots_ && last_ != SlotRound::removed;
+    nodes_.note_slots(nodes_.has_slots() && last_ != SlotRound::removed);
     return true;
 }
 

@@ -6,6 +6,7 @@
 #include "common/unique_fd.h"
 #include "config/config.h"
 #include "failover/node_slots.h"
+#include "main/nodes/node_table.h"
 #include "main/process/child_process.h"
 #include "shm/shared_state.h"
 
@@ -17,8 +18,8 @@ namespace pgbalancer {
 
 class SlotKeeper {
   public:
-    SlotKeeper(ProcessTitle &title, const Config &config, SharedState &shared, ChildWatch &watch)
-        : title_(title), config_(config), shared_(shared), watch_(watch) {}
+    SlotKeeper(ProcessTitle &title, const Config &config, SharedState &shared, NodeTable &nodes, ChildWatch &watch)
+        : title_(title), config_(config), shared_(shared), nodes_(nodes), watch_(watch) {}
 
     // Call it after each turn of the event loop. Unless `may_run`, a running round is stopped.
     void check(bool may_run);
@@ -31,9 +32,8 @@ class SlotKeeper {
     ProcessTitle &title_;
     const Config &config_;
     SharedState &shared_;
+    NodeTable &nodes_;
     ChildWatch &watch_;
-    // Only a pgbalancer that has had use_slots on removes slots. Otherwise they may be another pgbalancer's.
-    bool has_slots_ = false;
     SlotRound last_ = SlotRound::changed;
     std::chrono::nanoseconds began_{0}; // this and the next: when the last round began
     uint64_t seen_event_ = 0;

@@ -96,6 +96,17 @@ def test_slots_go_with_their_node_and_with_the_parameter_but_the_operators_stay(
     moving.await_same_rows("written", 30)
 
 
+def test_slots_go_when_the_parameter_is_turned_off_with_a_restart(moving, guard):
+    limit_slots(moving)
+    balancer = guard(use_slots="on")
+    await_all_slots(moving, 0)
+    balancer.stop()
+    balancer.write_conf(use_slots="off")
+    balancer.start()
+    for server in moving.nodes:
+        await_slots(server)
+
+
 def test_a_lost_standby_cannot_fill_the_disk(moving, guard):
     primary = moving.primary
     balancer = guard(use_slots="on", **recovery(moving))
