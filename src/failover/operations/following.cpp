@@ -93,6 +93,7 @@ uint32_t timeline_of(RunningOperation &op, int primary) {
 
 struct Follower {
     int node = -1;
+    std::string conninfo; // the primary_conninfo that it was given
     RestoreWatch restore;
     bool hang_handled = false; // a hang in the standby's restore_command has already been handled
     uint64_t received_lsn = 0; // the standby's receive position at the last progress check
@@ -100,6 +101,14 @@ struct Follower {
 };
 
 bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.hang_handled; }
+
+// PostgreSQL keeps its connection to the old sender if it loads a new primary_conninfo between two timelines. Another
+// change of that text ends the connection, so this function adds or removes a final space.
+void end_old_connection(RunningOperation &op, Follower &follower) {
+    std::string &text = follower.conninfo;
+    text = text.ends_with(' ') ? text.substr(0, text.size() - 1) : text + ' ';
+    (void)op.execute(follower.node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(text));
+}
 
 // Waits for the standbys in `waiting`, and removes each one that follows. Returns early if a restore_command hangs.
 void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int new_primary,
@@ -117,6 +126,9 @@ void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int n
             if (wake) {
                 follower.catching_up = receiver.works && receiver.received_lsn > follower.received_lsn;
                 follower.received_lsn = receiver.received_lsn;
+                if (receiver.has_other_sender) {
+                    end_old_connection(op, follower);
+                }
                 if (!follower.catching_up) { // a reload wakes a standby that sleeps before its next attempt
                     (void)op.execute(follower.node, "SELECT pg_catalog.pg_reload_conf()");
                 }
@@ -151,8 +163,9 @@ bool follows_a_standby(const RunningOperation &op, const ServerAddress &source) 
     return false;
 }
 
-// Points the standby to the new primary. Returns false if it is left unchanged: it cascades, or only reads an archive.
-Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Cascading cascading) {
+// Points the standby to the new primary, and returns its new primary_conninfo. Returns an empty text if the standby is
+// left unchanged: it cascades, or only reads an archive.
+Result<std::string> follow_over_sql(RunningOperation &op, int node, int new_primary, Cascading cascading) {
     const auto row = op.query_row(
         node,
         "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('primary_conninfo'), "
@@ -173,12 +186,12 @@ Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Ca
             return Error{fact};
         }
         log_at(LogLevel::notice, "{}", fact);
-        return false;
+        return std::string();
     }
     const auto source = conninfo_address(conninfo);
     if (cascading == Cascading::kept && source && *source != op.address(new_primary) &&
         follows_a_standby(op, *source)) {
-        return false;
+        return std::string();
     }
     const auto address = op.address_for(node, new_primary);
     if (!address) {
@@ -195,7 +208,7 @@ Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Ca
     }
     const std::string slot = provide_slot(op, node, new_primary, row->back(), HoldWal::now);
     const Status set = set_primary(op, node, *redirected, slot);
-    return set ? Result(true) : set.error();
+    return set ? redirected : set.error();
 }
 
 bool in_same_cluster(const RunningOperation &op, int node, int other) {
@@ -239,17 +252,19 @@ ReceiverState receiver_state(RunningOperation &op, int node, int primary) {
     const auto row = op.query_row(
         node,
         fmt::format(
-            "SELECT status = 'streaming' AND last_msg_send_time <> last_msg_receipt_time AND sender_host = {} AND "
-            "sender_port = {}, received_tli, pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0') "
+            "SELECT status = 'streaming' AND last_msg_send_time <> last_msg_receipt_time AND sender_host = {0} AND "
+            "sender_port = {1}, received_tli, pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0'), "
+            "status = 'streaming' AND (sender_host <> {0} OR sender_port <> {1}) "
             "FROM pg_catalog.pg_stat_wal_receiver",
             sql_literal(address.host), address.port),
-        3);
+        4);
     if (!row) {
         return {};
     }
     return {.works = (*row)[0] == "t",
             .timeline = number_or_zero<uint32_t>((*row)[1]),
-            .received_lsn = number_or_zero<uint64_t>((*row)[2])};
+            .received_lsn = number_or_zero<uint64_t>((*row)[2]),
+            .has_other_sender = (*row)[3] == "t"};
 }
 
 bool receives_from(RunningOperation &op, int node, int primary) {
@@ -288,11 +303,11 @@ std::string follow(RunningOperation &op, std::span<const int> nodes, int new_pri
             if (Status done = follow_by_command(op, node, new_primary); !done) {
                 note_problem(done.error().message);
             }
-        } else if (const Result<bool> done = follow_over_sql(op, node, new_primary, cascading); !done) {
+        } else if (const auto done = follow_over_sql(op, node, new_primary, cascading); !done) {
             note_problem(done.error().message);
-        } else if (*done) {
+        } else if (!done->empty()) {
             redirected.push_back(node);
-            waiting.push_back({.node = node, .restore = RestoreWatch(op, node)});
+            waiting.push_back({.node = node, .conninfo = *done, .restore = RestoreWatch(op, node)});
         } else {
             unchanged.push_back(node);
         }

@@ -159,6 +159,7 @@ struct ReceiverState {
     bool works = false;    // the receiver streams from the given primary and has received a message
     uint32_t timeline = 0; // the timeline being received
     uint64_t received_lsn = 0;
+    bool has_other_sender = false; // the receiver streams, but not from the given primary
 };
 ReceiverState receiver_state(RunningOperation &op, int node, int primary);
 

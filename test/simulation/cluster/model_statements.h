@@ -123,9 +123,9 @@ struct Statement {
                                : row("", "", "", "", "");
     }
     Answer receiver() {
-        return server.receives ? row(literal_after("sender_host = ") == name_of_server(server.source),
-                                     server.last().timeline, received())
-                               : Rows();
+        const bool is_asked_sender =
+            server.receives && literal_after("sender_host = ") == name_of_server(server.source);
+        return server.receives ? row(is_asked_sender, server.last().timeline, received(), !is_asked_sender) : Rows();
     }
     Answer conninfo_and_receiver() { return row(server.setting(kConninfo), server.receives ? 1 : 0); }
     Answer has_receiver() { return server.receives ? row(1) : Rows(); }

@@ -169,6 +169,7 @@ def miss_failover(moving, leader) -> None:
     """Node 2 is down while node 1 replaces node 0, and while node 0 is recovered."""
     end(moving.nodes[2], signal.SIGINT)
     await_condition(lambda: status_of(leader, 2) == "down")
+    await_writes(leader)
     replace_primary(moving, leader)
     ctl(leader, "recover", "0", "--wait", "60")
 
@@ -200,6 +201,23 @@ def test_a_standby_that_missed_a_failover_is_redirected_although_it_once_cascade
     await_direct_standbys(moving.nodes[1], 2)
 
 
+def test_a_standby_is_redirected_while_it_waits_between_two_timelines(moving, guard):
+    """Its WAL receiver stays connected to the former primary, and PostgreSQL does not restart a receiver in that state."""
+    old, new, absent = moving.nodes
+    balancer = guard(**recovery(moving))
+    miss_failover(moving, balancer)
+    ctl(balancer, "maintenance", "on")
+    absent.set(wal_retrieve_retry_interval="1h", primary_slot_name="late")
+    absent.start()
+    await_condition(lambda: absent.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'RecoveryRetrieveRetryInterval'"))
+    old.query("SELECT pg_create_physical_replication_slot('late')")
+    absent.reload()
+    await_condition(lambda: absent.query("SELECT status FROM pg_stat_wal_receiver") == [("waiting",)])
+    ctl(balancer, "maintenance", "off")
+    assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
+    await_direct_standbys(new, 2)
+
+
 def test_a_cascading_standby_that_missed_a_switchover_keeps_its_source(session_directory):
     cluster = MovingCluster(session_directory, standbys=3)
     with contextlib.ExitStack() as cleanup:
@@ -209,7 +227,7 @@ def test_a_cascading_standby_that_missed_a_switchover_keeps_its_source(session_d
         source = absent.scalar("SHOW primary_conninfo")
         balancer = PgBalancer(session_directory, cluster, switchover_via_sql="on", **ADMIN)
         cleanup.callback(balancer.stop)
-        await_writes(balancer)
+        await_condition(lambda: all(status_of(balancer, node) == "up" for node in range(4)))
         end(absent, signal.SIGINT)
         await_condition(lambda: status_of(balancer, 3) == "down")
         ctl(balancer, "promote", "1", "--wait", "60")
