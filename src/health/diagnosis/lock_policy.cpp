@@ -331,7 +331,8 @@ std::optional<WaitExplanation> explain_waiting_commits(int node, const ServerAct
                            counted(count, "commit waits", "commits wait"), span_text(longest_ms)),
                "commits wait for a synchronous standby");
     writer.advise("Start or repair a standby that synchronous_standby_names lists; see \"bctl nodes\". Emptying that "
-                  "setting also ends the wait, but a failover can then lose commits.");
+                  "setting, or changing synchronous_mode from strict to on, also ends the wait, but a failover can "
+                  "then lose commits.");
     return writer.finish(longest_ms);
 }
 
