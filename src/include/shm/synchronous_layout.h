@@ -1,4 +1,4 @@
-// synchronous_layout.h: the shared memory about synchronous replication. Part of layout.h, whose conventions apply.
+// synchronous_layout.h: the shared memory about synchronous replication. The conventions of layout.h apply.
 // Each value has one writer. failover/commit_holders.h draws the conclusion from them.
 #pragma once
 
