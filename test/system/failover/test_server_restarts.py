@@ -8,7 +8,18 @@ import pytest
 
 from support.balancer import PgBalancer
 from support.inspection import ctl, health
-from support.moving_cluster import ADMIN, MovingCluster, await_outcome, await_writes, cascade, end, outcomes, primary_of, recovery, status_of
+from support.moving_cluster import (
+    ADMIN,
+    MovingCluster,
+    await_outcome,
+    await_writes,
+    cascade,
+    end,
+    outcomes,
+    primary_of,
+    recovery,
+    status_of,
+)
 from support.rest_client import RestClient
 from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
