@@ -110,6 +110,7 @@ void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     epoch_ = saved.epoch;
     lineage_.history = saved.history;
     promise_ = saved.promise;
+    has_slots_ = saved.has_slots;
     remember_standbys(saved);
     for (const SavedNode &then : saved.nodes) {
         if (const int index = find(then); id(index) == then.id && index >= 0) {
@@ -122,6 +123,9 @@ void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     for (const SavedNode &then : saved.nodes) {
         if (const int index = find(then); index >= 0 && primary != saved.nodes.end() && find(*primary) >= 0) {
             at(index).has_cascaded = then.cascades;
+            at(index).is_left_behind = names_node(then.left_behind_at);
+            at(index).last_followed =
+                own_number(at(index).is_left_behind ? then.left_behind_at : saved.primary, saved.nodes);
         }
     }
     saved_history_ = lineage_.history;
@@ -174,6 +178,12 @@ SavedNodes NodeTable::saved_nodes() const {
                                 .configured_weight = node.configured_weight});
     }
     return result;
+}
+
+void NodeTable::note_slots(bool has_slots) {
+    if (std::exchange(has_slots_, has_slots) != has_slots) {
+        urgency_ = std::max(urgency_, Urgency::soon);
+    }
 }
 
 void NodeTable::configure(const Config &config) {
@@ -455,6 +465,7 @@ bool NodeTable::update_status() {
     }
     choose_primary(all);
     advance_history();
+    note_left_behind();
     note_replication_mode();
     update_promise();
     const int reported = std::exchange(reported_primary_, primary_);

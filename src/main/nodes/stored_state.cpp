@@ -260,6 +260,9 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     fields.rare_flag("missed_wal", node.missed_wal);
     fields.rare_flag("cascades", node.cascades);
     fields.rare_flag("former_primary", node.former_primary);
+    if (!fields.writing() || names_node(node.left_behind_at)) {
+        fields.node("left_behind_at", node.left_behind_at);
+    }
     fields.flag("synchronous", node.synchronous);
     if (!fields.writing() || node.stored_lsn != 0) {
         fields.number("stored_lsn", node.stored_lsn);
@@ -357,6 +360,7 @@ void map_state(JsonFields &fields, SavedState &state) {
     fields.number("version", version);
     map_fields(fields, state.nodes);
     fields.number("maintenance_since_us", state.maintenance_since_us);
+    fields.rare_flag("has_slots", state.nodes.has_slots);
     fields.list("nodes", state.nodes.nodes);
     fields.list("operations", state.operations);
     fields.list("events", state.events);
@@ -433,9 +437,11 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
                      .maintenance_since_us = shared.maintenance_since_us(),
                      .schedules = {}};
     state.nodes.history = nodes.latest_history();
+    state.nodes.has_slots = nodes.has_slots();
     for (SavedNode &node : state.nodes.nodes) {
         node.cascades = nodes.cascades(nodes.find_id(node.id));
         node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));
+        node.left_behind_at = nodes.id(nodes.left_behind_at(nodes.find_id(node.id)));
     }
     const auto number_at = [&shared](int index) { return id_of_node(shared, index); };
     for (const Schedule &schedule : shared.schedules()) {

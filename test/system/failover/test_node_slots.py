@@ -53,10 +53,9 @@ def test_an_absent_standby_and_the_old_primary_find_their_wal_after_a_failover(m
     old.kill()
     assert await_outcome(balancer, "failover").startswith("succeeded")
     write_segments(new, 3)
-    absent.start()
-    assert await_outcome(balancer, "recovery").startswith("succeeded")
     assert balancer.command("ctl", "recover", "0").returncode == 0
-    assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    absent.start()
     await_all_slots(moving, 1)
     assert moving.await_same_rows("written", 30) == 6
     assert "pg_rewind: Done" in balancer.log_text() and "base backup" not in balancer.log_text()
@@ -95,6 +94,17 @@ def test_slots_go_with_their_node_and_with_the_parameter_but_the_operators_stay(
     await_condition(lambda: slots(moving.primary) == {"backup": False}, 40)
     await_writes(balancer)
     moving.await_same_rows("written", 30)
+
+
+def test_slots_go_when_the_parameter_is_turned_off_with_a_restart(moving, guard):
+    limit_slots(moving)
+    balancer = guard(use_slots="on")
+    await_all_slots(moving, 0)
+    balancer.stop()
+    balancer.write_conf(use_slots="off")
+    balancer.start()
+    for server in moving.nodes:
+        await_slots(server)
 
 
 def test_a_lost_standby_cannot_fill_the_disk(moving, guard):
