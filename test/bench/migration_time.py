@@ -73,9 +73,10 @@ def main(rounds: int) -> None:
         stack.callback(directory.remove)
         cluster = PostgresCluster(directory, fsync="on", synchronous_commit="on", autovacuum="off")
         stack.callback(cluster.stop)
-        for name, steps in ("empty", []), ("filled", CREATE):
+        templates: dict[str, list[str]] = {"empty": [], "filled": CREATE}
+        for name, steps in templates.items():
             cluster.primary.query(f"CREATE DATABASE {name} OWNER {USER}")
-            for sql in HISTORY, *(step.format(number) for number in TABLES for step in steps):
+            for sql in [HISTORY] + [step.format(number) for number in TABLES for step in steps]:
                 cluster.primary.query(sql, dbname=name, user=USER)
         dump = str(directory.make("dump") / "filled")
         run("pg_dump", cluster.primary.port, "-Fc", "-T", "schema_migrations", "-f", dump, "filled")

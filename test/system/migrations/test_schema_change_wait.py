@@ -699,7 +699,8 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
 
     def checks_after(rounds: int) -> tuple[int, int]:
         """How often the server has parsed and has run the check that begins an attempt."""
-        for sql in [*begin, f"CREATE {kind} TABLE IF NOT EXISTS work (n int)", "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
+        create = f"CREATE {kind} TABLE IF NOT EXISTS work (n int)"  # so the table does not count as new
+        for sql in [*begin, create, "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
             client.rows(sql)
         lines = [line for line in scene.log_lines() if "epoch FROM current_setting('deadlock_timeout')" in line]
         assert not any("pg_settings" in line for line in lines)

@@ -30,6 +30,7 @@ def test_one_command_leads_to_the_first_query_and_to_failover(installation, serv
     assert "node 1 would be promoted" in installation.run("ctl", "forecast").stdout
     written = installation.conf.read_text()
     assert written.startswith(installation.by_hand) and SUPERUSER_PASSWORD not in written + done.stdout
+    assert re.search("^sequence_pin = '?auto", written, re.MULTILINE)
     # Again: nothing is changed.
     again = installation.init(servers.uri())
     assert again.returncode == 0 and "made" not in again.stdout and "wrote" not in again.stdout
