@@ -68,10 +68,13 @@ std::string unsearched_sources(Session &session, const StatementRef &statement, 
     return session.database().sequence_sources.find(sources) == nullptr ? sources : std::string();
 }
 
-// Whether a function, view or default may read sequence values, and restoring them on a server is not known to work.
+// Whether a function, view or default may read sequence values, and restoring them on a server does not work. Only
+// sequence_pin = on assumes that before the first try, because most databases never need one.
 bool needs_values_on_server(const Session &session) {
+    const Pool::Restores restores = session.pool()->restores_sequences();
     return session.database().facts.reads_sequence_values() &&
-           session.pool()->restores_sequences() != Pool::Restores::yes;
+           (restores == Pool::Restores::no ||
+            (restores == Pool::Restores::unknown && session.pool()->saves_unasked_sequences()));
 }
 
 // Whether the statement may advance a sequence through something that it does not name.

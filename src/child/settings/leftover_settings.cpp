@@ -39,6 +39,15 @@ void add_set_names(const StatementAhead &next, std::vector<std::string> &names) 
     }
 }
 
+// Whether the client awaits the description of one statement, which it will then run. asyncpg does so.
+bool is_lone_description(std::string_view data) {
+    BatchReader reader(data);
+    return std::ranges::all_of(
+               std::string_view("PDH"),
+               [&reader](char type) { return reader.next() == BatchReader::Step::message && reader.type() == type; }) &&
+           reader.bytes() == data.size();
+}
+
 } // namespace
 
 void find_harmless_leftovers(Session &session, std::string_view data) {
@@ -56,22 +65,29 @@ void find_harmless_leftovers(Session &session, std::string_view data) {
     }
     bool keeps_connection = !session.transaction.none() && !session.node_choice.is_chosen();
     const CatalogFacts &facts = current_facts(session);
-    const bool reads_none = for_each_statement_ahead(session, data, [&](const StatementAhead &next) {
-        if (!next.statement || !next.runs) {
-            return !next.runs;
+    const bool is_described = is_lone_description(data);
+    bool reads_none = true;
+    const auto visit = [&](const StatementAhead &next) {
+        if (!next.runs && !is_described) {
+            return true;
+        }
+        if (!next.statement) {
+            return reads_none = false;
         }
         const Classification &what = next.statement->what();
         const uint32_t effects = next.statement->effects(facts);
         if (may_read_custom_setting(what, effects, facts)) {
-            return false;
+            return reads_none = false;
         }
         keeps_connection = keeps_connection || what.kind == StatementKind::begin ||
                            (effects & kMayKeepConnection) != 0 ||
                            ((effects & kMovesSequences) != 0 && may_read_sequences(session));
         add_set_names(next, set_first);
         return true;
-    });
-    if (const bool are_all_harmless = reads_none && !keeps_connection; are_all_harmless || !set_first.empty()) {
+    };
+    const bool is_complete = for_each_statement_ahead(session, data, visit) || is_described;
+    if (const bool are_all_harmless = is_complete && reads_none && !keeps_connection;
+        are_all_harmless || !set_first.empty()) {
         session.this_lease.make_pending().harmless_leftovers = are_all_harmless ? leftovers : set_first;
     }
 }

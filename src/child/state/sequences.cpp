@@ -118,6 +118,7 @@ constexpr std::string_view kReached = R"sql( END AS functions_known),
       found := found || ';';
     END LOOP;
     PERFORM set_config('enable_seqscan', scans, true), set_config('jit', compiled, true), set_config('search_path', path, true);
+  EXCEPTION WHEN lock_not_available THEN complete := false;
   END;)sql";
 
 // Reads pg_sequence, because a scan of pg_class would cost more with every table and index of the database.

@@ -224,7 +224,8 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     if (verdict.settings.keeps_state && (verdict.effects & (kOpaque | kRunsCode)) != 0) {
         verdict.effects |= kOpaque | kPinSession;
     }
-    if (contains_any(lowered, kSequenceWords)) {
+    const std::string with_dynamic_sql = source ? lowered + ' ' + lower_case(code) : lowered;
+    if (contains_any(with_dynamic_sql, kSequenceWords)) {
         verdict.effects |= kRunsCode | kPinSequence | kReadsSequenceState;
     }
     const auto calls = std::ranges::count(words, "nextval") + std::ranges::count(words, "setval");
@@ -232,7 +233,7 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     // An SQL-standard body has no text.
     verdict.sequences.unnamed = text.empty() || body.uses_unnamed_tables || (source && !source->names.empty()) ||
                                 std::ssize(verdict.sequences.filled) < calls;
-    verdict.sequences.asked = sequence_reads_in(lowered);
+    verdict.sequences.asked = sequence_reads_in(with_dynamic_sql);
     if (verdict.sequences.asked == SequenceReads::any) {
         std::ranges::move(sequences_named(code, {}, true), std::back_inserter(verdict.sequences.filled));
     }

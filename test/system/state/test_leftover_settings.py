@@ -1,5 +1,8 @@
 """A session that sets a custom setting needs no new server connection, and never sees the traces of another session's."""
 
+import asyncio
+
+import asyncpg
 import pytest
 
 from support import frontend as fe
@@ -90,6 +93,21 @@ def test_requests_that_connect_and_set_a_tenant_need_no_login(site, cluster, dbn
         logs = ServerLogs(cluster, dbname)
         assert [outcome(site, dbname, requests) for _ in range(10)] == [expected] * 10, name
         assert logs.connections() <= len(cluster.servers), name  # a node's first connection, or one that is being cleaned
+
+
+def test_asyncpg_needs_no_login_although_it_prepares_first(site, cluster, dbname):
+    async def request(tenant):
+        connection = await asyncpg.connect(host=site.host, port=site.port, user="app", database=dbname, ssl=False)
+        async with connection.transaction():
+            await connection.execute("SELECT set_config('app.tenant', $1, false)", tenant)
+            assert await connection.fetchval(WRITE) == tenant
+        await connection.close()
+
+    asyncio.run(request("first"))
+    logs = ServerLogs(cluster, dbname)
+    for number in range(10):
+        asyncio.run(request(str(number)))
+    assert logs.connections() <= len(cluster.servers)
 
 
 @pytest.mark.parametrize("pipelined", [False, True])

@@ -123,6 +123,33 @@ def test_only_the_first_call_after_a_frequent_insert_fails(shop, dbname):
     assert a.value("SELECT lastval()") == own
 
 
+def test_a_function_with_currval_that_is_never_called_keeps_no_client_waiting(shop, cluster, dbname):
+    cluster.primary.query("CREATE FUNCTION unused() RETURNS bigint LANGUAGE sql AS 'SELECT lastval()'", dbname=dbname)
+    a, b = shop(dbname, sequence_pin="auto", query_wait_timeout="500ms")
+    for client in [a, b] * 3:
+        client.rows(INSERT.format(1))
+
+
+def test_lastval_in_dynamic_sql_of_several_literals_is_the_sessions_own(shop, cluster, dbname):
+    body = "DECLARE v bigint; BEGIN EXECUTE 'SELECT last' || 'val()' INTO v; RETURN v; END"
+    cluster.primary.query(f"CREATE FUNCTION joined() RETURNS bigint LANGUAGE plpgsql AS $$ {body} $$", dbname=dbname)
+    a, b = shop(dbname, sequence_pin="auto")
+    end_trial([a, b])
+    own = outcome(a, as_queries(INSERT.format(1)))
+    b.rows(INSERT.format(1))
+    assert outcome(a, as_queries("SELECT joined()")) == own
+
+
+def test_lastval_is_right_while_pg_depend_is_locked(shop, cluster, dbname):
+    cluster.primary.query("CREATE SEQUENCE numbers", dbname=dbname, user="app")
+    a, b = shop(dbname, sequence_pin="auto")
+    with connected(cluster.primary, dbname, "postgres") as locker:
+        locker.rows("BEGIN; LOCK pg_depend")
+        own = a.value("SELECT nextval('numbers')")
+        b.rows("SELECT nextval('numbers')")
+        assert a.value("SELECT lastval()") == own
+
+
 @pytest.mark.parametrize("value", ["auto", "off"])
 def test_no_call_gives_a_foreign_or_outdated_value(shop, cluster, dbname, value):
     """Only a database's first call meets unguarded values, so each case has a database of its own."""
