@@ -445,7 +445,11 @@ bool is_replayable(const Session &session, const NamedSettings::Changes &changes
     if (changes.sets.empty() && changes.resets.empty()) {
         return true;
     }
-    const auto recodes = [&session](const std::string &name) { return recodes_settings(session, name); };
+    const bool is_all_ascii = std::ranges::all_of(
+        changes.statements, [](const auto &statement) { return std::ranges::all_of(statement.second, is_ascii); });
+    const auto recodes = [&](const std::string &name) {
+        return recodes_settings(session, name) || (!is_all_ascii && (name == "client_encoding" || name == "all"));
+    };
     if (settings.at_start()->find("role") != nullptr || std::ranges::any_of(changes.sets, recodes) ||
         std::ranges::any_of(changes.resets, recodes) ||
         (changes.may_end_with_reset && settings.started_with_one_of(changes.sets)) ||

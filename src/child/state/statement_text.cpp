@@ -25,11 +25,10 @@ std::optional<std::string_view> bound_value(std::string_view bound, size_t numbe
     return number <= count && fields.ok() ? value : std::nullopt;
 }
 
-// Whether a text, varchar or char(n) parameter with these bytes has this value as text, in any encoding.
+// Whether a text, varchar or char(n) parameter with these bytes has this value as text.
 bool is_plain_value(std::string_view value) {
     constexpr size_t kLongest = 1024;
-    return value.size() <= kLongest && !value.ends_with(' ') &&
-           std::ranges::all_of(value, [](char c) { return c >= ' ' && c <= '~' && c != '\\'; });
+    return value.size() <= kLongest && !value.ends_with(' ') && value.find('\0') == std::string_view::npos;
 }
 
 std::optional<std::string_view> value_of(const ConstantArgument &argument, std::string_view bound) {
@@ -68,7 +67,7 @@ SetConfigCall bound_call(const SetConfigArguments &arguments, std::string_view b
     }
     const std::optional<std::string_view> value = value_of(arguments.value, bound);
     SetConfigCall call{.name = lower_case(*name), .has_value = value.has_value()};
-    if (arguments.is_whole_text && value && is_plain_value(*value) && is_plain_value(*name) &&
+    if (arguments.is_whole_text && value && is_plain_value(*value) && std::ranges::all_of(*name, is_ascii) &&
         name->find('.') != std::string_view::npos) {
         call.statement = setting_statement(call.name, *value);
     }

@@ -48,8 +48,8 @@ std::optional<std::string> take_shown_setting(std::string_view &text);
 std::vector<std::string> schemas_in_path(std::string_view value);
 std::vector<std::string> schemas_in_set(std::string_view statement);
 
-// Whether a SET of one setting can be replayed at any time on any connection. It must not depend on the previous value
-// (as DateStyle can), and must read the same under all encodings and quoting rules.
+// Whether a SET of one setting can be replayed on any connection. It must not depend on the previous value (as
+// DateStyle can) or on quoting rules. Only the value of a custom setting may depend on client_encoding.
 bool is_replayable_set(const Classification &what, std::string_view text);
 
 // Finds the custom settings that a Query sets, while its text streams by.

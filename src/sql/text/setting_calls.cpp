@@ -422,7 +422,9 @@ bool is_replayable_set(const Classification &what, std::string_view text) {
             return false;
         }
     }
-    return std::ranges::all_of(text, [](char c) { return c != '\\' && (static_cast<unsigned char>(c) & 0x80) == 0; });
+    const bool is_custom = what.name.find('.') != std::string::npos;
+    return text.find('\\') == std::string_view::npos &&
+           std::ranges::all_of(is_custom ? what.name : text, [](unsigned char c) { return c < 0x80; });
 }
 
 inline void StreamedSettings::follow(std::string_view rest) {

@@ -113,8 +113,8 @@ SETTERS = {
 
 @pytest.mark.parametrize(
     "servers, first, value",
-    [(1, [], "t#"), (1, [], ""), (1, [], CLAIMS), (1, ["TABLE tenants"], "t#"), (2, ["TABLE tenants"], "t#")],
-    ids=["one server", "empty", "JSON", "one server after a read", "after a read"],
+    [(1, [], "t#"), (1, [], ""), (1, [], CLAIMS), (1, [], "Zoë 東京 #"), (1, ["TABLE tenants"], "t#"), (2, ["TABLE tenants"], "t#")],
+    ids=["one server", "empty", "JSON", "not ASCII", "one server after a read", "after a read"],
 )
 def test_a_transaction_that_sets_new_values_one_by_one_needs_no_login(make_balancer, cluster, dbname, servers, first, value):
     cluster.primary.query(SCHEMA, dbname=dbname, user="app")
@@ -162,6 +162,19 @@ def test_an_unset_setting_reads_as_on_a_direct_connection(site, cluster, dbname,
             for text in SET, READ, WRITE:  # leaves the setting on the connections that were used last
                 earlier.rows(text)
         assert outcome(site, dbname, requests, pipelined) == outcome(cluster.primary, dbname, requests), requests
+
+
+@pytest.mark.parametrize("name", SETTERS)
+def test_a_value_that_is_not_ascii_survives_a_change_of_encoding(site, cluster, dbname, name):
+    setting, recoding = SETTERS[name]("app.tenant", "Zoë"), fe.query("SET client_encoding = LATIN1")
+    shown = f"SELECT encode(convert_to({SHOW}, 'UTF8'), 'hex')"
+    for requests in [setting, recoding], [fe.query("BEGIN"), setting, recoding, fe.query("COMMIT")]:
+        with connected(site, dbname) as client:
+            for request in requests:
+                client.send(request)
+                client.receive_ready()
+            outcome(site, dbname, queries(SET, WRITE))  # another session changes the server connection's value
+            assert client.value(shown) == "Zoë".encode().hex()
 
 
 def test_reads_before_a_setting_keep_the_transactions_time_and_snapshot(site, cluster, dbname):

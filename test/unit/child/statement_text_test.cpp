@@ -149,7 +149,8 @@ TEST(only_a_simple_set_needs_no_probe) {
         {"RESET ALL", true, false},
         {"SET DateStyle = 'ISO, YMD'", true, false},
         {"SET DateStyle = ISO", false, false}, // the order of day and month stays as it was
-        {"SET app.name = 'caf\xc3\xa9'", false, false},
+        {"SET app.name = 'caf\xc3\xa9'", true, false},
+        {"SET search_path = 'caf\xc3\xa9'", false, false},
         {"SET app.name = E'a\\nb'", false, false},
         {"SET app.name = '" + std::string(1100, 'x') + "'", false, false},
         {"SET LOCAL work_mem = '1MB'", false, false},
