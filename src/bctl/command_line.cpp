@@ -35,14 +35,17 @@ constexpr OptionHelp kCommandOptions[] = {
               "                         detach: end the node's transactions at once; required for the primary\n"
               "                         promote: accept that writes may be lost\n"
               "                         recover: rebuild the node even if it is in use\n"
-              "                         restart: end transactions that take too long"},
+              "                         restart, upgrade: end transactions that take too long"},
+    {"renew", "--renew            upgrade: keep the program, and apply the parameters that need a restart"},
+    {"check", "--check            upgrade: only say what would happen"},
     {"yes", "--yes              attach, promote, recover: do not ask before commits are given up"},
     {"terminate", "--terminate        promote, restart: end the transactions that outlast switchover_drain_timeout"},
     {"all", "--all              restart, instead of ID: restart the standbys one by one, then switch over"},
     {"seconds", "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
                 "                         restart: time limit for the server to come back (default: startup_grace)"},
     {"drain", "--drain=N          detach: like --seconds, and wait until the node is detached"},
-    {"timeout", "--timeout=N        restart: same as --seconds"},
+    {"timeout", "--timeout=N        restart: same as --seconds\n"
+                "                         upgrade: how long to wait for long transactions (default: 60)"},
     {"at", "--at=TIME          promote, restart: schedule for this time, such as 2026-12-24T03:00:00+01:00"},
     {"if-pending", "--if-pending       restart: only if a parameter change is waiting for a restart"},
     {"if-role", "--if-role=ROLE     restart: only if the node has this role (primary or standby)"},
@@ -109,6 +112,8 @@ Result<ParsedOptions> read_bctl_options(std::span<const char *const> arguments, 
         {"help", 'h', OptionValue::none, store_constant(line.help, true)},
         {"version", 'V', OptionValue::none, store_constant(line.version, true)},
         {"force", 0, OptionValue::none, store_constant(line.force, true)},
+        {"renew", 0, OptionValue::none, store_constant(line.renew, true)},
+        {"check", 0, OptionValue::none, store_constant(line.check, true)},
         {"yes", 0, OptionValue::none, store_constant(line.yes, true)},
         {"terminate", 0, OptionValue::none, store_constant(line.terminate, true)},
         {"all", 0, OptionValue::none, store_constant(line.all, true)},

@@ -92,6 +92,7 @@ struct CommandLine {
     bool insecure = false;
 
     bool force = false, follow = false, reset = false, if_pending = false, terminate = false, yes = false;
+    bool renew = false, check = false;
     bool all = false; // stands for the command's node number
     std::optional<std::chrono::seconds> wait, seconds, drain;
     std::optional<uint32_t> node;

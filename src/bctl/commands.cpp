@@ -378,6 +378,32 @@ ExitCode stop(Session &session, const CommandLine &line) {
     return post_change(session, "control/stop", Json::object({{"mode", mode}}));
 }
 
+// The upgrade replaces the process that serves the API, so a request may get no answer.
+ExitCode upgrade(Session &session, const CommandLine &line) {
+    using namespace std::chrono_literals;
+    const std::chrono::seconds timeout = line.seconds.value_or(60s);
+    const auto begun = session.api().change("POST", "control/upgrade",
+                                            Json::object({{"renew", line.renew},
+                                                          {"check", line.check},
+                                                          {"force", line.force},
+                                                          {"timeout_seconds", timeout.count()}}));
+    Failure failure = begun ? Failure{ExitCode::failed, "the upgrade has not ended yet"} : begun.error();
+    constexpr int kMaxUnanswered = 5;
+    int unanswered = 0;
+    for (PollTimer timer(timeout + 90s); begun && unanswered < kMaxUnanswered && timer.sleep();) {
+        const auto last = session.api().get("control/upgrade");
+        if (!last) {
+            failure = last.error();
+            unanswered++;
+        } else if (const auto state = last->member("state").string(); state == "succeeded") {
+            return session.show_outcome(last);
+        } else if (state != "running") {
+            return session.fail({ExitCode::failed, std::string(last->member("message").string().value_or(""))});
+        }
+    }
+    return session.fail(failure);
+}
+
 ExitCode get_parameter(Session &session, const CommandLine &line) {
     const auto response = session.api().get("config");
     if (!response) {
@@ -617,6 +643,8 @@ std::span<const Command> all_commands() {
          {kService, "", kKeepsData}, post("control/reload"), RequestKind::reload},
         {"", "logrotate", "", 0, 0, "", "reopen the log file",
          {kService, "", kKeepsData}, post("control/logrotate"), RequestKind::reopen_logs},
+        {"", "upgrade", "", 0, 0, "renew check force timeout", "replace the running program with the installed one; clients stay connected",
+         {kService, "--check", "Overwrites no data. Replication connections end, and --force can roll back open transactions."}, upgrade},
         {"", "stop", "[MODE]", 0, 1, "mode", "shut down pgbalancer: smart (default), fast or immediate",
          {kService, "fast", kMayRollBack}, stop, RequestKind::stop},
         {"", "version", "", 0, 0, "", "show the versions of bctl and pgbalancer",

@@ -29,6 +29,7 @@ inline constexpr Field kStatusFields[] = {
     {"Peers via database", "peers_via_database", Kind::number},
     {"Fullest pool", "pool.fullest.summary"},
     {"Fullest pool in use", "pool.fullest.utilization_percent", Kind::percent},
+    {"Relayed TLS clients", "pool.relayed_clients", Kind::number},
 };
 inline constexpr Field kInstanceFields[] = {
     {"OTHER INSTANCE", "name"},

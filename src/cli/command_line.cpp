@@ -2,6 +2,7 @@
 
 #include "common/options.h"
 #include "common/text.h"
+#include "main/upgrade.h"
 
 #include <algorithm>
 #include <climits>
@@ -20,6 +21,8 @@ Usage:
   pgbalancer [-f FILE] [-n]                       start pgbalancer
   pgbalancer [-f FILE] stop [-m MODE] [-t SECS]   stop pgbalancer
   pgbalancer [-f FILE] reload                     reload the configuration
+  pgbalancer [-f FILE] upgrade [--renew] [--check] [--force] [-t SECS]
+                                                  replace the running program with the installed one; clients stay
   pgbalancer [-f FILE] status                     show the status (exit code 0: running, 3: not running)
   pgbalancer [-f FILE] check [--online]           check the configuration; with --online, check the servers too
   pgbalancer [-f FILE] hba-test USER DATABASE ADDRESS [ssl]
@@ -34,7 +37,10 @@ Options:
   -m, --mode=MODE         smart: close each session when its transaction ends (default)
                           fast: close all sessions at once
                           immediate: kill all pgbalancer processes
-  -t, --timeout=SECS      how long "stop" waits (default: 60)
+  -t, --timeout=SECS      how long "stop" waits, or "upgrade" waits for long transactions (default: 60)
+      --renew             upgrade: keep the program, and apply the parameters that need a restart
+      --check             upgrade: only say what would happen
+      --force             upgrade: after the timeout, disconnect the sessions that are still in the way
       --print-sample-config, --print-config-manual, --print-config-man-page
                           print all parameters as a sample file, as Markdown, or as a man page
   -V, --version           show the version
@@ -53,10 +59,18 @@ struct CommandName {
 };
 
 constexpr CommandName kCommandNames[] = {
-    {"stop", Command::stop, false},    {"reload", Command::reload, false},           {"status", Command::status, false},
-    {"check", Command::check, false},  {"run-command", Command::run_command, false}, {"ctl", Command::ctl, true},
-    {"passwd", Command::passwd, true}, {"hba-test", Command::hba_test, true},        {"import", Command::import, true},
+    {"stop", Command::stop, false},
+    {"reload", Command::reload, false},
+    {"status", Command::status, false},
+    {"check", Command::check, false},
+    {"run-command", Command::run_command, false},
+    {"ctl", Command::ctl, true},
+    {"passwd", Command::passwd, true},
+    {"hba-test", Command::hba_test, true},
+    {"import", Command::import, true},
     {"init", Command::init, true},
+    {"upgrade", Command::upgrade, false},
+    {kCheckUpgradeCommand, Command::check_upgrade, false},
 };
 
 const CommandName *find_command(std::string_view word) {
@@ -100,6 +114,9 @@ Result<ParsedOptions> read_program_options(std::span<const char *const> argument
         {"mode", 'm', OptionValue::required, store_mode},
         {"timeout", 't', OptionValue::required, store_timeout},
         {"online", 0, OptionValue::none, store_constant(line.online, true)},
+        {"renew", 0, OptionValue::none, store_constant(line.renew, true)},
+        {"check", 0, OptionValue::none, store_constant(line.only_check, true)},
+        {"force", 0, OptionValue::none, store_constant(line.force, true)},
         {"version", 'V', OptionValue::none, store_constant(line.command, Command::version), true},
         {"help", 'h', OptionValue::none, store_constant(line.command, Command::help), true},
         {"print-sample-config", 0, OptionValue::none, store_constant(line.command, Command::print_sample), true},
@@ -139,9 +156,15 @@ Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
         }
         line.command = command->command;
     }
-    const auto is_stop_option = [](std::string_view name) { return lists_option("mode timeout", name); };
+    const bool is_upgrade = line.command == Command::upgrade;
+    const auto is_stop_option = [&](std::string_view name) {
+        return lists_option(is_upgrade ? "mode" : "mode timeout", name);
+    };
     if (line.command != Command::stop && std::ranges::any_of(parsed->given, is_stop_option)) {
-        return Error{"-m and -t are valid only with \"stop\""};
+        return Error{"-m and -t are valid only with \"stop\"; \"upgrade\" takes -t too"};
+    }
+    if ((line.renew || line.only_check || line.force) && !is_upgrade) {
+        return Error{"--renew, --check and --force are valid only with \"upgrade\""};
     }
     if (line.online && line.command != Command::check) {
         return Error{"--online is valid only with \"check\""};
@@ -169,13 +192,16 @@ ConfigLoad load_configuration(const CommandLine &line) {
         load_config_file(realpath(line.config_file.c_str(), absolute) != nullptr ? absolute : line.config_file);
     const bool print_warnings = line.command == Command::check || (line.command == Command::serve && !line.foreground);
     for (const ConfigProblem &problem : load.problems) {
-        if (print_warnings || problem.severity == ConfigSeverity::error) {
+        // An upgrade prints the first error that the new program finds.
+        if (print_warnings ||
+            (problem.severity == ConfigSeverity::error && (line.command != Command::upgrade || !load.partial_config))) {
             fprintf(stderr, "%s\n", to_string(problem).c_str());
         }
     }
     // These commands work even if the configuration file has errors, so that the running instance stays controllable.
     const bool tolerates_errors = line.command == Command::stop || line.command == Command::status ||
-                                  line.command == Command::ctl || line.command == Command::passwd;
+                                  line.command == Command::ctl || line.command == Command::passwd ||
+                                  line.command == Command::upgrade;
     if (!load.config && tolerates_errors) {
         load.config = std::move(load.partial_config);
     }

@@ -19,6 +19,8 @@ enum class Command : uint8_t {
     serve,
     stop,
     reload,
+    upgrade,
+    check_upgrade, // for the running pgbalancer, see main/upgrade.h
     status,
     check,
     ctl,
@@ -40,8 +42,11 @@ struct CommandLine {
     bool foreground = false;                      // for serve
     bool online = false;                          // for check
     ShutDownMode stop_mode = ShutDownMode::smart; // for stop
-    std::chrono::seconds stop_timeout{60};        // for stop
-    std::vector<std::string> arguments;           // the words after ctl, passwd, hba-test, import or init
+    std::chrono::seconds stop_timeout{60};        // for stop and upgrade
+    bool renew = false;                           // this and the next two are for upgrade
+    bool only_check = false;
+    bool force = false;
+    std::vector<std::string> arguments; // the words after ctl, passwd, hba-test, import or init
 };
 
 // `arguments` begins with the program's name, as argv does. Has no side effects and prints nothing.

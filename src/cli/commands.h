@@ -16,6 +16,7 @@
 namespace pgbalancer {
 
 class ProcessTitle;
+struct Inheritance;
 namespace bctl {
 struct CommandLine;
 }
@@ -25,6 +26,12 @@ int run_serve(const CommandLine &line, ProcessTitle &title);
 int run_stop(const CommandLine &line);   // 0 = stopped or not running; 1 = not signalled, or not stopped in time
 int run_reload(const CommandLine &line); // 0 = reloaded, or SIGHUP was sent
 int run_status(const CommandLine &line); // 0 = running; 3 = not running; 4 = unknown
+
+// upgrade_command.cpp
+int run_upgrade(const CommandLine &line); // 0 = done; 1 = the former program serves on; 3 = not running
+int run_check_upgrade(const CommandLine &line);
+// Completes the configuration of a program that an upgrade has executed. Fails if it must not take over.
+Status apply_inheritance(Config &config, const Inheritance &inheritance);
 
 // pgbouncer_command.cpp: the whole program, if it is started under that name. `arguments` is argv.
 int run_as_pgbouncer(std::span<const char *const> arguments, ProcessTitle &title);
@@ -48,6 +55,8 @@ struct CtlRequest {
 
 // Fills a request with the arguments and options of `line`. Pure.
 Result<CtlRequest> make_ctl_request(RequestKind kind, const bctl::CommandLine &line);
+// Sends a request and waits without a time limit, until the service answers or exits.
+Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request);
 // Sends the request to the running service, prints the answer, and returns the exit code.
 int send_ctl_request(const Config &config, const CtlRequest &request);
 

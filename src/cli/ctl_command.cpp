@@ -126,32 +126,6 @@ Status store_ctl_arguments(const bctl::CommandLine &line, CtlRequest &request) {
 constexpr std::chrono::seconds kEarlyFailureTime = 2s;
 constexpr auto kOutcomePollInterval = 50ms;
 
-// Sends a request and waits without a time limit, until the service answers or exits.
-Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request) {
-    UniqueFd text;
-    if (request.body.kind == RequestKind::configure) {
-        auto sealed = seal_text(request.text);
-        if (!sealed) {
-            return sealed.error();
-        }
-        text = std::move(*sealed);
-    }
-    if (!channel.send(ControlType::request, std::as_bytes(std::span(&request.body, 1)), text.get())) {
-        return Error{"could not send the request to pgbalancer"};
-    }
-    for (;;) {
-        pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
-        (void)poll(&readable, 1, -1);
-        auto received = channel.receive();
-        if (!received) {
-            return Error{"pgbalancer exited before it answered"};
-        }
-        if (*received) {
-            return std::move(**received);
-        }
-    }
-}
-
 void print_answer(const AnswerBody &answer, FILE *out) {
     fprintf(out, "%.*s\n", static_cast<int>(strnlen(answer.message, sizeof answer.message)), answer.message);
 }
@@ -194,6 +168,31 @@ int report_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t 
 }
 
 } // namespace
+
+Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request) {
+    UniqueFd text;
+    if (request.body.kind == RequestKind::configure) {
+        auto sealed = seal_text(request.text);
+        if (!sealed) {
+            return sealed.error();
+        }
+        text = std::move(*sealed);
+    }
+    if (!channel.send(ControlType::request, std::as_bytes(std::span(&request.body, 1)), text.get())) {
+        return Error{"could not send the request to pgbalancer"};
+    }
+    for (;;) {
+        pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
+        (void)poll(&readable, 1, -1);
+        auto received = channel.receive();
+        if (!received) {
+            return Error{"pgbalancer exited before it answered"};
+        }
+        if (*received) {
+            return std::move(**received);
+        }
+    }
+}
 
 Result<CtlRequest> make_ctl_request(RequestKind kind, const bctl::CommandLine &line) {
     CtlRequest request;

@@ -26,6 +26,8 @@ int main(int argc, char **argv) {
     case Command::serve: return run_serve(*line, title);
     case Command::stop: return run_stop(*line);
     case Command::reload: return run_reload(*line);
+    case Command::upgrade: return run_upgrade(*line);
+    case Command::check_upgrade: return run_check_upgrade(*line);
     case Command::status: return run_status(*line);
     case Command::check: return run_check(*line);
     case Command::ctl: return run_ctl(*line);

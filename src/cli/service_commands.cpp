@@ -94,9 +94,37 @@ int reload_by_signal(const Config &config) {
     return send_signal(**found, SIGHUP) ? 0 : kExitFailed;
 }
 
+// The process is already the service, with its account and its standard streams.
+int serve_after_upgrade(const CommandLine &line, ProcessTitle &title, Inheritance inheritance, Status usable) {
+    ConfigLoad load = inheritance.failure.empty()
+                          ? load_configuration(line)
+                          : load_config_layers(inheritance.former_layers, inheritance.config_file);
+    const auto error = std::ranges::find(load.problems, ConfigSeverity::error, &ConfigProblem::severity);
+    if (usable) {
+        usable = load.config ? apply_inheritance(*load.config, inheritance) : Error{to_string(*error)};
+    }
+    if (!usable) {
+        inheritance.fall_back(usable.error().message);
+        return report_error(usable.error());
+    }
+    if (line.foreground) {
+        log_keep_standard_error();
+    }
+    StartNotice unused;
+    const bool has_failed = !inheritance.failure.empty();
+    const int exit_code = run_service(std::move(load), title, unused, std::move(inheritance)).exit_code;
+    return has_failed ? std::min(exit_code, kExitRestart) : exit_code; // a plain start may succeed
+}
+
 } // namespace
 
 int run_serve(const CommandLine &line, ProcessTitle &title) {
+    Inheritance inheritance;
+    inheritance.program = started_program_path();
+    inheritance.is_in_foreground = line.foreground;
+    if (Status read = read_inheritance(inheritance); inheritance.is_pending()) {
+        return serve_after_upgrade(line, title, std::move(inheritance), std::move(read));
+    }
     ConfigLoad load = load_configuration(line);
     // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
     if (!load.config || !succeeded(become_service_account(*load.config, AccountPurpose::service)) ||
@@ -106,7 +134,7 @@ int run_serve(const CommandLine &line, ProcessTitle &title) {
     if (line.foreground) {
         log_keep_standard_error();
         StartNotice unused;
-        return run_service(std::move(load), title, unused).exit_code;
+        return run_service(std::move(load), title, unused, std::move(inheritance)).exit_code;
     }
     for (const std::string &problem : check_rest_api_files(*load.config)) {
         fprintf(stderr, "%s; the REST API runs without this file until you correct it\n", problem.c_str());
@@ -115,7 +143,7 @@ int run_serve(const CommandLine &line, ProcessTitle &title) {
     if (!notice) {
         return report_error(make_error("could not start as a daemon: {}", notice.error().message));
     }
-    const ServiceExit end = run_service(std::move(load), title, *notice);
+    const ServiceExit end = run_service(std::move(load), title, *notice, std::move(inheritance));
     // This notice has an effect only if the service never became ready.
     notice->report(end.exit_code != 0 ? end.exit_code : 1,
                    end.failure.empty() ? "stopped before startup was complete" : end.failure);

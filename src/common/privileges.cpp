@@ -23,6 +23,7 @@ namespace {
 constexpr auto kProcess = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED);
 constexpr auto kInherited = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_INHERITABLE);
 constexpr std::initializer_list<unsigned> kNetwork = {CAP_NET_ADMIN, CAP_NET_RAW};
+constexpr std::initializer_list<unsigned> kFileRights = {CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE};
 
 void change(capng_act_t action, capng_type_t sets, std::initializer_list<unsigned> rights) {
     for (const unsigned right : rights) {
@@ -92,7 +93,25 @@ void drop_network_capabilities() { drop_capabilities(kNetwork); }
 
 void drop_file_capabilities() {
     if (geteuid() != 0) {
-        drop_capabilities({CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE});
+        drop_capabilities(kFileRights);
+    }
+}
+
+void pass_on_file_capabilities() {
+    for (const unsigned right : kFileRights) {
+        if (geteuid() != 0 && capng_get_caps_process() == 0 && is_permitted(right)) {
+            capng_update(CAPNG_ADD, CAPNG_INHERITABLE, right);
+            apply(CAPNG_SELECT_CAPS);
+            prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, right, 0, 0);
+        }
+    }
+}
+
+void take_file_capabilities() {
+    if (geteuid() != 0 && capng_get_caps_process() == 0) {
+        change(CAPNG_DROP, CAPNG_INHERITABLE, kFileRights);
+        capng_update(CAPNG_DROP, CAPNG_EFFECTIVE, CAP_DAC_READ_SEARCH); // see ReadCapability
+        apply(CAPNG_SELECT_CAPS);
     }
 }
 

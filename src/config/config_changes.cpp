@@ -100,8 +100,11 @@ std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     return peers;
 }
 
-bool may_raise_max_pool(const Config &running, const Config &next) {
-    return next.max_pool >= running.max_pool && next.max_pool <= running.highest_max_pool;
+// Whether the new value needs larger tables in shared memory, or more file descriptors, than the start has provided.
+bool exceeds_room(const Parameter &parameter, const Config &running, const Config &next) {
+    return (parameter.name == "max_pool" && next.max_pool > running.highest_max_pool) ||
+           (parameter.name == "max_client_conn" && next.max_client_conn > running.highest_max_client_conn &&
+            !running.pgbouncer_pools);
 }
 
 // Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
@@ -150,9 +153,8 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
     for (const ParameterRef &ref : parameters_of({&running, &next})) {
         const Parameter &parameter = *ref.parameter;
         const auto from = find_part(running, ref), to = find_part(next, ref);
-        const bool reloadable = (is_reloadable(parameter, running) && !is_fixed_at_start(ref, running) &&
-                                 (!is_address(parameter) || nodes_may_change)) ||
-                                (parameter.change.raisable && may_raise_max_pool(running, next));
+        const bool reloadable = parameter.change.reloadable && !is_fixed_at_start(ref, running) &&
+                                (!is_address(parameter) || nodes_may_change) && !exceeds_room(parameter, running, next);
         if (!from || !to) {
             if (parameter.name == kBackendHostname || parameter.name == kPeerHostname ||
                 parameter.name == kCancelPeerHostname) {
@@ -198,7 +200,6 @@ Config config_after_reload(const Config &running, Config next) {
     merged.users_by_name = std::move(next.users_by_name);
     merged.counts_prepared_statements = next.counts_prepared_statements;
     merged.cancel_peers = next.cancel_peers;
-    merged.max_pool = may_raise_max_pool(running, next) ? next.max_pool : running.max_pool;
     const auto may_change = [&](const auto &value) { return is_changeable(*find_pgbouncer_key(value.first), running); };
     std::erase_if(merged.pgbouncer_values, may_change);
     for (const auto &value : next.pgbouncer_values) {
@@ -219,8 +220,8 @@ Config config_after_reload(const Config &running, Config next) {
     for (const ParameterRef &ref : parameters_of({&merged})) {
         const auto to = find_part(merged, ref);
         const auto from = find_part(std::as_const(next), ref);
-        if (is_reloadable(*ref.parameter, running) && from && !is_address(*ref.parameter) &&
-            !is_fixed_at_start(ref, running)) {
+        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) &&
+            !is_fixed_at_start(ref, running) && !exceeds_room(*ref.parameter, running, next)) {
             copy_parameter(*ref.parameter, *from, *to);
         }
     }

@@ -170,6 +170,8 @@ class ConfigBuilder {
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
             constexpr int kSpareConnections = 256;
             config_.highest_max_pool = config_.max_pool + (config_.pgbouncer_pools ? 0 : kSpareConnections);
+            const int spare_clients = config_.pgbouncer_pools ? 100'000 : std::max(config_.max_client_conn, 10'000);
+            config_.highest_max_client_conn = config_.max_client_conn + spare_clients;
             load.config = std::move(config_);
         } else if (complete_ && instance_is_known_) {
             load.partial_config = std::move(config_);

@@ -194,9 +194,7 @@ std::string sample_entry(const Parameter &parameter) {
                                           global->name));
     }
     const TypeInfo type = parameter.info();
-    const char *change = parameter.change.raisable     ? "raising it needs a reload, lowering it a restart"
-                         : parameter.change.reloadable ? "a change needs a reload"
-                                                       : "a change needs a restart";
+    const char *change = parameter.change.reloadable ? "a change needs a reload" : "a change needs a restart";
     text += wrapped("# ", fmt::format("({}{}{}; {})", type.name, type.range.empty() ? "" : ": ", type.range, change));
     if (parameter.name == kBackendHostname) { // the only setting that is required
         return fmt::format("\n{}{}0 = 'localhost'\n", text, parameter.name);
@@ -238,11 +236,9 @@ std::string manual_default(const Parameter &parameter) {
 std::string manual_entry(const Parameter &parameter) {
     const ChangeRule &change = parameter.change;
     std::string facts;
-    for (const std::string &fact : std::initializer_list<std::string>{manual_type(parameter), manual_default(parameter),
-                                                                      change.raisable     ? "restart to lower"
-                                                                      : change.reloadable ? ""
-                                                                                          : "restart",
-                                                                      change.guarded ? "guarded" : ""}) {
+    for (const std::string &fact :
+         std::initializer_list<std::string>{manual_type(parameter), manual_default(parameter),
+                                            change.reloadable ? "" : "restart", change.guarded ? "guarded" : ""}) {
         facts += facts.empty() || fact.empty() ? fact : "; " + fact;
     }
     const std::string help = fmt::format("{}{}{}", parameter.help, parameter.note.empty() ? "" : " ", parameter.note);

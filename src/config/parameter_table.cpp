@@ -61,7 +61,6 @@ constexpr OptionalDurationType optional_seconds(Field<std::optional<std::chrono:
 
 constexpr ChangeRule kReload{.reloadable = true, .guarded = false};
 constexpr ChangeRule kRestart{.reloadable = false, .guarded = false};
-constexpr ChangeRule kReloadToRaise{.reloadable = false, .guarded = false, .raisable = true};
 // For parameters that name a program, a file or a server, hold a credential, or control who may log in and how.
 constexpr ChangeRule kGuardedReload{.reloadable = true, .guarded = true};
 constexpr ChangeRule kGuardedRestart{.reloadable = false, .guarded = true};
@@ -200,9 +199,10 @@ constexpr Parameter kTable[] = {
     {"unix_socket_group", connections, TextType{&Config::unix_socket_group, TextKind::plain}, kGuardedRestart,
      "Group that owns the Unix-domain sockets.",
      "Empty means pgbalancer's own group."},
-    {"max_client_conn", connections, IntType{&Config::max_client_conn, 1, 1000000}, kRestart,
+    {"max_client_conn", connections, IntType{&Config::max_client_conn, 1, 1000000}, kReload,
      "Maximum number of clients, across all workers.",
-     "Further clients get SQLSTATE 53300. At startup, pgbalancer raises its open-file limit to fit this number."},
+     "Further clients get SQLSTATE 53300; a lower value disconnects no client. At startup, pgbalancer raises its "
+     "open-file limit to fit this number. A reload can double the value of the start, or add 10000, within that limit."},
     {"max_user_client_connections", connections, IntType{&Config::max_user_client_connections, 0, 1000000}, kReload,
      "Maximum number of clients per user.",
      "0 means no separate limit."},
@@ -235,9 +235,9 @@ constexpr Parameter kTable[] = {
      "Number of worker processes.",
      "Unlike in pgpool-II, one worker serves many clients. 'auto' starts one worker per available CPU core, or fewer if the pools are "
      "small. See dev/PROCESS_MODEL.md."}),
-    {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kReloadToRaise,
+    {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kReload,
      "Maximum number of pooled server connections per worker, for all nodes together.",
-     "POOLING.md explains how to choose the value. To raise max_pool by more than 256 in total, restart pgbalancer."},
+     "POOLING.md explains how to choose the value. A reload can add up to 256 to the value of the start."},
     {"io_uring", pooling, choice<&Config::io_uring>(kIoUringModes), kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
      "'auto' uses io_uring if the kernel allows it. Many containers forbid io_uring; check the startup log."},
@@ -720,7 +720,7 @@ constexpr Parameter kTable[] = {
      "Admits and limits clients as pgbouncer does.",
      "Clients can connect only to the console and the databases in database_nameN. Even in session mode, logging in does not reserve a "
      "server connection. user_pool_mode matches the user name used on the server, which can differ from the client's. A client that "
-     "exceeds query_wait_timeout is disconnected. A reload can change max_client_conn, but not max_pool. Idle limits spare COPY and "
+     "exceeds query_wait_timeout is disconnected. Idle limits spare COPY and "
      "session mode, and query_timeout counts from the client's last message."},
     {"pgbouncer_process", pgbouncer_behaviour, BoolType{&Config::pgbouncer_process}, kGuardedRestart,
      "Makes pgbalancer start and handle signals as pgbouncer does.",

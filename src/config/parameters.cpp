@@ -354,7 +354,7 @@ std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer vi
                             .value = std::move(value),
                             .default_value = std::move(default_value),
                             .help = ref.parameter->help,
-                            .reloadable = is_reloadable(*ref.parameter, config),
+                            .reloadable = ref.parameter->change.reloadable,
                             .guarded = ref.parameter->change.guarded,
                             .keeps_backslashes = ref.parameter->info().keeps_backslashes});
     }

@@ -46,7 +46,6 @@ struct ChangeRule {
     // The parameter gives more control over this machine or the servers than the rest of the REST API, so only an
     // authenticated caller may change it there.
     bool guarded;
-    bool raisable = false; // although not `reloadable`, a reload can raise the value; only max_pool
 };
 
 // Whether a parameter's name ends in the number of a node, of a peer, or of another entry.
@@ -150,11 +149,6 @@ template <class Entry> Entry &with_id(std::vector<Entry> &all, int number) {
         found->id = id;
     }
     return *found;
-}
-
-// Whether a reload can change the parameter in this configuration.
-inline bool is_reloadable(const Parameter &parameter, const Config &config) {
-    return parameter.change.reloadable || (config.pgbouncer_pools && parameter.name == "max_client_conn");
 }
 
 // Parses the text by the parameter's type. An error leaves the parameter unchanged, and is phrased to follow the quoted

@@ -328,7 +328,7 @@ const PgbouncerKey *find_pgbouncer_key(std::string_view name) {
 
 bool is_changeable(const PgbouncerKey &key, const Config &config) {
     const auto local = find_parameter(key.local_name);
-    return key.changeable && (local ? is_reloadable(*local->parameter, config) : config.is_ini);
+    return key.changeable && (local ? local->parameter->change.reloadable : config.is_ini);
 }
 
 std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues &values, ProblemList &problems) {

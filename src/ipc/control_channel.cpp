@@ -58,6 +58,11 @@ bool is_known(uint16_t type) {
     case ControlType::leader_answer:
     case ControlType::remote_cancel:
     case ControlType::ddl_for_peers:
+    case ControlType::upgrade:
+    case ControlType::upgrade_order:
+    case ControlType::upgrade_report:
+    case ControlType::saved_socket:
+    case ControlType::saved_state:
     case ControlType::leave: return true;
     }
     return false;
@@ -163,8 +168,10 @@ Result<std::optional<ControlMessage>> ControlChannel::receive() {
         return Error{"control channel: end of file"};
     }
     const auto size = static_cast<size_t>(packet.size);
-    // A worker that has no descriptor left loses such a client, but must go on serving its other clients.
-    const bool may_lack_descriptor = header.type == static_cast<uint16_t>(ControlType::last_client);
+    // A process that has no descriptor left loses such a descriptor, but must go on serving its clients.
+    const bool may_lack_descriptor = header.type == static_cast<uint16_t>(ControlType::last_client) ||
+                                     header.type == static_cast<uint16_t>(ControlType::upgrade) ||
+                                     header.type == static_cast<uint16_t>(ControlType::saved_socket);
     if ((packet.truncated && !may_lack_descriptor) || size < sizeof header || size - sizeof header != header.length ||
         !is_known(header.type)) {
         return make_error("control channel: malformed message of type {}", header.type);

@@ -72,6 +72,11 @@ ChildRecord *ProcessTable::find(pid_t pid) const {
     return found == children_.end() ? nullptr : found->get();
 }
 
+ChildRecord *ProcessTable::restapi() const {
+    const auto found = std::ranges::find(children_, ChildKind::restapi, &ChildRecord::kind);
+    return found == children_.end() ? nullptr : found->get();
+}
+
 int ProcessTable::running(ChildKind kind) const {
     return static_cast<int>(std::ranges::count_if(
         children_, [kind](const auto &child) { return child->kind == kind && child->running(); }));

@@ -79,6 +79,7 @@ class ProcessTable {
     }
     ChildRecord &health() const { return *children_[0]; }
     ChildRecord &authenticator() const { return *children_.back(); }
+    ChildRecord *restapi() const; // null if there is none
     // Null without use_watchdog.
     ChildRecord *watchdog() const { return first_worker_ > 1 ? children_[1].get() : nullptr; }
 

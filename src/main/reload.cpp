@@ -261,7 +261,7 @@ void Supervisor::check_secrets(const BackendConfig *primary) {
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
 void Supervisor::apply_configuration(ReloadResult reloaded, std::optional<EventType> event) {
     config_ = std::move(reloaded.config);
-    shared_.raise_max_pool(config_.max_pool);
+    shared_.set_max_pool(config_.max_pool);
     parts_.config_layers = std::move(reloaded.layers);
     pending_ = std::move(reloaded.pending);
     missing_.clear();
@@ -330,7 +330,11 @@ void Supervisor::report_reload() {
     } else {
         log_at(LogLevel::error, "reload: the previous configuration is still in use in {}", outdated);
     }
-    requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
+    requests_.on_reloaded({.outdated = outdated,
+                           .unusable = unusable_,
+                           .missing = missing_,
+                           .pending = pending_,
+                           .can_renew = can_renew()});
 }
 
 bool Supervisor::is_reloading() const {

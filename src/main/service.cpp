@@ -1,6 +1,7 @@
 #include "main/service.h"
 
 #include "child/credentials.h"
+#include "child/worker.h"
 #include "common/descriptors.h"
 #include "common/log.h"
 #include "common/privileges.h"
@@ -83,6 +84,23 @@ Status check_files_readable(const Config &config) {
         }
     }
     return Ok{};
+}
+
+// A worker's descriptors besides clients and server connections: spare sessions, listeners, log, control channel,
+// epoll, connections that carry a cancel request to a server, and the other workers' inboxes.
+uint64_t other_descriptors(const Config &config) {
+    return kSessionMargin + 64 + static_cast<uint64_t>(config.num_init_children);
+}
+
+// Keeps a reload from raising max_client_conn beyond what the limit on open files allows.
+void limit_room_for_clients(Config &config) {
+    rlimit limit{};
+    getrlimit(RLIMIT_NOFILE, &limit);
+    const uint64_t others = other_descriptors(config) + static_cast<uint64_t>(config.max_pool);
+    if (!config.pgbouncer_pools && limit.rlim_cur < others + static_cast<uint64_t>(config.highest_max_client_conn)) {
+        const auto allowed = static_cast<int>(limit.rlim_cur - std::min(others, limit.rlim_cur));
+        config.highest_max_client_conn = std::max(config.max_client_conn, allowed);
+    }
 }
 
 } // namespace
@@ -176,9 +194,7 @@ Status read_ssl_passphrase(Config &config) {
 // ---- File descriptors ----
 
 Status raise_descriptor_limit(const Config &config) {
-    // A worker's other descriptors: spare sessions, listeners, log, control channel, epoll, connections that carry a
-    // cancel request to a server, and the other workers' inboxes.
-    const uint64_t others = kSessionMargin + 64 + static_cast<uint64_t>(config.num_init_children);
+    const uint64_t others = other_descriptors(config);
     // With pgbouncer_pools, max_pool may be far too high to matter: a client needs at most one server connection.
     const int servers = config.pgbouncer_pools ? std::min(config.max_pool, config.max_client_conn) : config.max_pool;
     const uint64_t needed = static_cast<uint64_t>(config.max_client_conn) + static_cast<uint64_t>(servers) + others;
@@ -270,11 +286,6 @@ using namespace std::chrono_literals;
 // remove its files, so a busy port may be the only sign of that supervisor.
 constexpr auto kPredecessorWait = 3000ms;
 
-ServiceExit refuse_to_start(const std::string &why) {
-    log_at(LogLevel::fatal, "{}", why);
-    return {.exit_code = kExitDoNotRestart, .failure = why};
-}
-
 // Blocks all signals until the supervisor's loop handles them, so that none ends the process and leaves files behind.
 void hold_signals() {
     signal(SIGPIPE, SIG_IGN);
@@ -286,12 +297,10 @@ void hold_signals() {
 }
 
 SharedStateSizes sizes_for(const Config &config) {
-    // With pgbouncer_pools, a reload may raise max_client_conn. Slots that are never used take no memory.
-    constexpr int kRoomForClients = 100'000;
-    const int clients = config.max_client_conn + (config.pgbouncer_pools ? kRoomForClients : 0);
+    // Slots that are never used take no memory.
     return {.workers = static_cast<uint32_t>(config.num_init_children),
             .max_pool = static_cast<uint32_t>(config.max_pool),
-            .sessions_per_worker = static_cast<uint32_t>(clients) + kSessionMargin,
+            .sessions_per_worker = static_cast<uint32_t>(config.highest_max_client_conn) + kSessionMargin,
             .nodes = static_cast<uint32_t>(config.backends.size()),
             .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size()),
             .spare_slots = static_cast<uint32_t>(config.highest_max_pool - config.max_pool)};
@@ -358,11 +367,11 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
 }
 
 // Returns nullopt if no pid file is configured.
-Result<std::optional<LockFile>> write_pid_file(const Config &config) {
+Result<std::optional<LockFile>> write_pid_file(const Config &config, KeptDescriptors &kept) {
     if (config.pid_file_name.empty()) {
         return std::optional<LockFile>();
     }
-    auto file = LockFile::acquire(config.pid_file_name, 0644);
+    auto file = LockFile::acquire(config.pid_file_name, 0644, kept.take_lock(config.pid_file_name));
     if (!file) {
         return file.error();
     }
@@ -377,7 +386,13 @@ Result<std::optional<LockFile>> write_pid_file(const Config &config) {
 
 } // namespace
 
-ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
+ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice, Inheritance inheritance) {
+    const auto refuse_to_start = [&inheritance](const std::string &why) {
+        inheritance.fall_back(why); // before a destructor removes a socket or a lock
+        log_at(LogLevel::fatal, "{}", why);
+        return ServiceExit{.exit_code = kExitDoNotRestart, .failure = why};
+    };
+    KeptDescriptors &kept = inheritance.kept;
     // A copy is compact. The original's small allocations would keep all the pages in use that loading has needed.
     load.sources = {};
     Config config = *load.config;
@@ -385,29 +400,31 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     if (const Status prepared = prepare_process(config, load.problems); !prepared) {
         return refuse_to_start(prepared.error().message);
     }
+    limit_room_for_clients(config);
     for (const std::string &name : load.without_effect) {
         log_at(LogLevel::notice, "{} is set, but has no effect in pgbalancer", name);
     }
-    const auto pid_file = write_pid_file(config);
+    const auto pid_file = write_pid_file(config, kept);
     if (!pid_file) {
         return refuse_to_start(pid_file.error().message);
     }
-    auto listeners = Listeners::open(config, kPredecessorWait);
+    const auto retry_time = inheritance.is_pending() ? 0ms : kPredecessorWait;
+    auto listeners = Listeners::open(config, retry_time, &kept);
     if (!listeners) {
         return refuse_to_start(listeners.error().message);
     }
     if (config.pgbouncer_process && !config.is_witness() && listeners->descriptors().empty()) {
         return refuse_to_start("nowhere to listen on: listen_addr and unix_socket_dir are both empty");
     }
-    auto control_socket = ControlSocket::open(config.work_dir);
+    auto control_socket = ControlSocket::open(config.work_dir, kept);
     if (!control_socket) {
         return refuse_to_start(control_socket.error().message);
     }
-    auto rest_listeners = Listeners::open_rest_api(config, kPredecessorWait);
+    auto rest_listeners = Listeners::open_rest_api(config, retry_time, &kept);
     if (!rest_listeners) {
         return refuse_to_start(rest_listeners.error().message);
     }
-    auto peer_listeners = Listeners::open_watchdog(config, kPredecessorWait);
+    auto peer_listeners = Listeners::open_watchdog(config, retry_time, &kept);
     if (!peer_listeners) {
         return refuse_to_start(peer_listeners.error().message);
     }
@@ -436,7 +453,9 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
                                               .status_file = status_file,
                                               .title = title,
                                               .notice = notice,
-                                              .leftover_files = std::move(leftover_files)});
+                                              .leftover_files = std::move(leftover_files),
+                                              .pid_file = *pid_file ? &**pid_file : nullptr,
+                                              .inheritance = inheritance});
     const int exit_code = supervisor.run();
     return {.exit_code = exit_code, .failure = supervisor.failure()};
 }

@@ -7,6 +7,7 @@
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "main/process/daemon.h"
+#include "main/process/inheritance.h"
 
 #include <cstdint>
 #include <string>
@@ -38,10 +39,6 @@ Status read_ssl_passphrase(Config &config);
 // ---- File descriptors ----
 // A worker must have enough of them, even if it gets all clients.
 
-// Session slots that a worker has beyond max_client_conn. They serve clients that are being refused with "too many
-// clients", and cancel requests, which no limit may block.
-inline constexpr uint32_t kSessionMargin = 64;
-
 // Raises RLIMIT_NOFILE to the hard limit, and tries to raise a hard limit that is too low. The error names the numbers.
 Status raise_descriptor_limit(const Config &config);
 
@@ -68,7 +65,8 @@ struct ServiceExit {
 
 // Runs the supervisor in this process, and returns when the service has ended and cleaned up. `load` must have a
 // config; its warnings are logged. `notice` reports when the service is ready. Exit code 2 means that the start failed
-// (port in use, no directory, descriptor limit) and a retry would not help.
-ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice);
+// (port in use, no directory, descriptor limit) and a retry would not help. In an upgrade, the former program
+// takes over again instead.
+ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice, Inheritance inheritance = {});
 
 } // namespace pgbalancer

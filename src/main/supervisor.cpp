@@ -52,11 +52,16 @@ Supervisor::Supervisor(Config config, Parts parts)
 
 int Supervisor::run() {
     arm_signals();
+    if (parts_.inheritance.is_pending()) {
+        take_inheritance();
+    }
     make_inboxes();
     make_auth_channel();
     make_wakeups();
     passwords_.serve(config_);
-    address_.begin(); // first, so that the watchdog cannot wrongly report that this machine has no address
+    address_.begin(
+        parts_.inheritance
+            .led_until_us); // first, so that the watchdog cannot wrongly report that this machine has no address
     for (const auto &child : children_.all()) {
         if (child->wanted) {
             spawn(*child);
@@ -65,6 +70,9 @@ int Supervisor::run() {
     start_authenticator_if_needed();
     Event event = new_event(EventType::started);
     event.time_us = shared_.start_time_us();
+    event.text.set(!parts_.inheritance.is_pending()     ? ""
+                   : parts_.inheritance.failure.empty() ? "by an upgrade"
+                                                        : "after a failed upgrade");
     shared_.append_event(event);
     if (!watchdog_) {
         scheduler_.drop_missed(); // only without peers: another pgbalancer may have run them
@@ -87,6 +95,10 @@ int Supervisor::run() {
         }
         event_command_.check();
         slots_.check(!stopping_ && !operations_.running());
+        upgrade_.advance();
+        if (upgrade_.is_saved()) {
+            replace_program();
+        }
     }
     save_state();
     return exit_code_;

@@ -26,6 +26,7 @@
 #include "main/requests/request_handler.h"
 #include "main/requests/watchdog_client.h"
 #include "main/secret_watch.h"
+#include "main/upgrade.h"
 #include "shm/shared_state.h"
 
 #include <array>
@@ -40,7 +41,7 @@ namespace pgbalancer {
 
 struct ReloadResult;
 
-class Supervisor final : private RequestHandler::Service, private WatchdogClient::Host {
+class Supervisor final : private RequestHandler::Service, private WatchdogClient::Host, private Upgrade::Host {
   public:
     // The referenced parts must outlive the supervisor.
     struct Parts {
@@ -54,6 +55,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
         ProcessTitle &title;
         StartNotice &notice;
         std::vector<LeftoverFile> leftover_files;
+        const LockFile *pid_file; // null if there is none
+        Inheritance &inheritance;
     };
 
     Supervisor(Config config, Parts parts);
@@ -141,6 +144,19 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
+    // Upgrades
+    Upgrade::Answer on_upgrade_request(const RequestBody &request) override { return upgrade_.on_request(request); }
+    std::string why_no_upgrade() const override;
+    bool can_renew() const;
+    std::chrono::milliseconds announce_upgrade(bool is_coming) override;
+    Inheritance bequest() const override;
+    void replace_program();
+    void take_inheritance();
+    std::vector<SavedWorker> saved_for(int worker) const;
+    void check_gate();
+    void open_gate();
+    void give_back_sessions(const std::string &why);
+
     // Shutdown
     void stop_service(int exit_code, const std::string &why);
     void begin_waiting(ShutDownMode mode);
@@ -180,7 +196,11 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     EventCommand event_command_{parts_.title, config_, shared_};
     SlotKeeper slots_{parts_.title, config_, shared_, nodes_, watch_};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
+    Upgrade upgrade_{loop_, parts_.title, children_, *this};
     ControlServer control_;
+    Pipe gate_; // open while the inheritance is pending; see supervisor_upgrade.cpp
+    std::chrono::nanoseconds gate_closed_at_{0};
+    TimerEvent gate_timer_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
     std::array<SignalEvent, 6> pgbouncer_signals_;
     TimerEvent tick_;

@@ -137,12 +137,12 @@ void Supervisor::reap(pid_t pid, int wait_status) {
         return;
     }
     if (passwords_.reap(pid) || secrets_.reap(pid, wait_status) || event_command_.reap(pid) ||
-        slots_.reap(pid, wait_status)) {
+        slots_.reap(pid, wait_status) || upgrade_.reap(pid, wait_status)) {
         return;
     }
     ChildRecord *child = children_.find(pid);
     if (child == nullptr) {
-        return; // not a known child: as process 1 of a container, the supervisor inherits orphans
+        return; // a child of the program before an upgrade, or an orphan that process 1 of a container inherits
     }
     on_child_ended(*child, wait_status);
 }
@@ -167,6 +167,7 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
         return;
     }
     log_at(LogLevel::error, "{}", how);
+    give_back_sessions(how);
     shared_.append_event(new_event(EventType::worker_died, how));
 
     const auto lifetime = monotonic_now() - child.forked_at;
@@ -346,8 +347,26 @@ ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
     keep(spec, {inbox, wakeup, watchdog_wakeup, questions});
     keep(spec, {wakeup_to_health_.get(), wakeup_to_workers_.get()});
     const uint32_t generation = shared_.begin_worker(child.index);
+    // A relay closes the descriptors that a worker only borrows.
+    std::vector<int> borrowed = listeners;
+    borrowed.insert(borrowed.end(),
+                    {wakeup, watchdog_wakeup, questions, wakeup_to_health_.get(), wakeup_to_workers_.get()});
+    const auto on_relay = [this, borrowed] {
+        parts_.title.set("relay");
+        std::ranges::for_each(borrowed, close);
+        if (log_descriptor() > STDERR_FILENO) {
+            close(log_descriptor());
+        }
+        heartbeat_word = nullptr;
+        const SharedState unmapped = std::move(shared_);
+    };
+    keep(spec, {gate_.read_end.get()});
+    for (const SavedWorker &saved : saved_for(child.index)) {
+        keep(spec, saved.sockets);
+        keep(spec, {saved.state});
+    }
     spec.body = [this, &control, index = child.index, generation, listeners, inbox, outboxes, wakeup, watchdog_wakeup,
-                 questions] {
+                 questions, on_relay] {
         // This runs after the fork. Without a copy, all workers share the memory of the entries.
         return run_worker({.config = std::move(config_),
                            .shared = &shared_,
@@ -361,7 +380,11 @@ ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
                            .wakeup = wakeup,
                            .watchdog_wakeup = watchdog_wakeup,
                            .authenticator = questions,
-                           .position_wakeups = position_wakeups()});
+                           .position_wakeups = position_wakeups(),
+                           .saved = saved_for(index),
+                           .gate = gate_.read_end.get(),
+                           .former_primary = gate_.read_end ? nodes_.lineage().last_primary : -1,
+                           .on_relay = on_relay});
     };
     return spec;
 }

@@ -54,6 +54,24 @@ bool SharedState::set_hold(uint64_t reasons, bool on, std::string_view database)
     return true;
 }
 
+std::vector<std::pair<uint64_t, uint64_t>> SharedState::console_holds() const {
+    std::vector<std::pair<uint64_t, uint64_t>> found{{kAllNames, hold() & (kConsoleHolds | kHoldDisable)}};
+    for (const HoldsShm::OfDatabase &entry : std::span(holds().databases).first(holds().used)) {
+        found.emplace_back(entry.key, entry.reasons);
+    }
+    std::erase_if(found, [](const auto &each) { return each.second == 0; });
+    return found;
+}
+
+void SharedState::restore_console_hold(uint64_t key, uint64_t reasons) {
+    if (key != kAllNames && holds().used < holds().databases.size()) {
+        HoldsShm::OfDatabase &entry = holds().databases[holds().used++];
+        entry.key = key;
+        entry.reasons = reasons;
+    }
+    set_hold(key == kAllNames ? reasons : 0, true);
+}
+
 int64_t SharedState::lasting_hold_us() const {
     const int64_t since_us = supervision().held_monotonic_us;
     const int64_t now_us = monotonic_now_us();

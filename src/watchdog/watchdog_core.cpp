@@ -27,6 +27,9 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
     shm_.leads_until_us = 0;
     shm_.complied_revision = 0;
     shm_.address_free_us = kForEver;
+    if (const int64_t term = shm_.upgraded_in_term.exchange(-1); term >= 0) {
+        join_.follow_upgrade(static_cast<uint64_t>(term));
+    }
     // The right to write that the previous process obtained stays valid, because the instance is the same.
     if (const int64_t until = shm_.writes_until_us; until > now_us_) {
         granted_us_ = std::min(until - kWriteMandateUs, now_us_);
@@ -124,7 +127,7 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
     const Consensus *engine = join_.engine();
     if (reported.leads && !rejoins_ && engine != nullptr && engine->leader() == reported.member &&
         engine->term() == reported.term) {
-        promises_.make(reported.member, now_us_ + promise_us());
+        promises_.make(reported.member, now_us_ + std::max(promise_us(), reported.upgrades ? kUpgradeAbsenceUs : 0));
         join_.engine()->abstain(promises_.bound_until_us());
         promised_[number] = true;
         answers_due_ |= voter(number);
@@ -607,6 +610,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.member = join_.member();
     heartbeat.process = process_;
     heartbeat.leads = mandate_.begun() && !step_down_.has_begun();
+    heartbeat.upgrades = heartbeat.leads && shm_.upgrades;
     heartbeat.term = engine == nullptr ? 0 : engine->term();
     heartbeat.leader = engine == nullptr ? 0 : engine->leader();
     heartbeat.voters = join_.has_left() ? 0 : voters();

@@ -92,6 +92,13 @@ class WorkerHarness {
     // `send_buffer`: how much the kernel takes for the client at a time; 0: as usual. By default it comes by a socket
     // in a directory.
     Client &connect(int send_buffer = 0, const PeerAddress &address = {}) {
+        UniqueFd socket;
+        Client &client = make_client(socket, send_buffer);
+        worker_.add_client(std::move(socket), address);
+        return client;
+    }
+    // The worker does not get the client's `socket`.
+    Client &make_client(UniqueFd &socket, int send_buffer = 0) {
         int ends[2];
         require(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0, "a socketpair");
         if (send_buffer > 0) {
@@ -99,7 +106,7 @@ class WorkerHarness {
         }
         clients_.push_back(std::make_unique<Client>());
         clients_.back()->fd_ = UniqueFd(ends[1]);
-        worker_.add_client(UniqueFd(ends[0]), address);
+        socket.reset(ends[0]);
         return *clients_.back();
     }
 
@@ -129,6 +136,7 @@ class WorkerHarness {
         settle();
     }
     bool running() const { return running_; }
+    void abandon() { running_ = false; } // as if its process had exited
 
     // That node takes writes; the others are standbys, but for those `without`.
     void publish_primary(int primary, int without = -1) {

@@ -689,6 +689,30 @@ void publish_client(Session &session, int64_t active_us) {
     entry.active_us.store(active_us, std::memory_order_relaxed);
 }
 
+// -- Clients from another worker, or from the former program.
+
+void ClientLogin::carry(StateArchive &archive) {
+    const std::string_view name = archive.text(1, client_user_ ? *client_user_ : std::string_view());
+    archive.field(2, is_admin_);
+    if (archive.is_restoring() && !name.empty()) {
+        set_client_user(name);
+    }
+}
+
+void count_restored_client(Session &session) {
+    const Config &config = session.worker.config();
+    const std::string user(ignores_user_name(config) ? session.pool()->user() : session.user_name());
+    const PoolSettings settings = config.pool_settings(session.pool()->name(), user);
+    const bool has_console = config.is_console(kConsoleName);
+    (void)session.registration.admit_to_slot(kAllClients, kNoClientLimit);
+    if (settings.max_user_client_connections != 0 || has_console) {
+        (void)session.registration.admit_by_name(LimitKind::user, user, kNoClientLimit);
+    }
+    if (settings.max_db_client_connections != 0 || has_console) {
+        (void)session.registration.admit_by_name(LimitKind::database, session.pool()->name(), kNoClientLimit);
+    }
+}
+
 // -- Registration.
 
 void Registration::show() {
@@ -734,9 +758,15 @@ void Registration::release_limit_slots() {
 }
 
 void Registration::carry(StateArchive &archive) {
-    const int16_t from = archive.value(worker_);
-    const uint32_t generation = archive.value(shared_.worker(worker_).generation.load(std::memory_order_relaxed));
-    archive.fields(cancel_key_, pid_, protocol_, slots_);
+    archive.field(1, cancel_key_);
+    archive.field(2, pid_);
+    archive.field(3, protocol_);
+    if (archive.is_upgrade()) {
+        return; // see count_restored_client()
+    }
+    const int16_t from = archive.value(4, worker_);
+    const uint32_t generation = archive.value(5, shared_.worker(worker_).generation.load(std::memory_order_relaxed));
+    archive.bytes(6, slots_);
     for (const int16_t slot : slots_) {
         if (slot != kNone && archive.is_restoring()) {
             shared_.move_slot_count(slot, from, generation, worker_);

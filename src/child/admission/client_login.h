@@ -8,8 +8,8 @@
 #include "child/protocol/proxy_protocol.h"
 #include "child/server/borrower.h"
 #include "child/state/parameter_set.h"
-#include "child/state/state_archive.h"
 #include "common/event_loop.h"
+#include "common/state_archive.h"
 #include "shm/shared_state.h"
 
 #include <array>
@@ -34,12 +34,7 @@ class ClientLogin {
     // The name that the client logged in with, or null if it equals the user of the server connections.
     const std::string *client_user() const { return client_user_.get(); }
     void set_client_user(std::string_view name) { client_user_ = std::make_unique<const std::string>(name); }
-    void carry(StateArchive &archive) {
-        const std::string_view name = archive.text(client_user_ ? *client_user_ : std::string_view());
-        if (archive.is_restoring() && !name.empty()) {
-            set_client_user(name);
-        }
-    }
+    void carry(StateArchive &archive);
     // The names in the startup packet. They are empty before it, and after the login.
     std::string_view database_name() const { return login_ ? login_->startup().database : std::string_view(); }
     std::string_view user_name() const { return login_ ? login_->startup().user : std::string_view(); }
@@ -101,6 +96,8 @@ class ClientLogin {
 };
 
 void publish_client(Session &session, int64_t active_us);
+// Counts a client that an upgrade has restored. It stays even if that exceeds a limit.
+void count_restored_client(Session &session);
 
 // A client's entries in shared memory: its share of the worker's client count, its cancel key, and its
 // slots in max_client_conn and in the limits per user and database.
@@ -136,7 +133,7 @@ class Registration {
     [[nodiscard]] int admit_by_name(LimitKind kind, std::string_view name, uint32_t limit);
     void release_limit_slots();
 
-    // Restoring takes over the key and slots of a client that comes from another worker. It does not call show().
+    // Restoring takes over the key, and the slots of a client that comes from another worker. It does not call show().
     void carry(StateArchive &archive);
 
   private:

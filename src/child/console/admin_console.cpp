@@ -354,6 +354,28 @@ bool AdminConsole::runs_command(const Session &session) const {
     return client != clients_.end() && client->second.running.call != nullptr;
 }
 
+void AdminConsole::carry(StateArchive &archive, Session &session) {
+    Client &client = clients_[session.identity()];
+    client.id = session.id();
+    std::vector<std::pair<std::string, ConsoleStatement>> statements;
+    for (const auto &[name, prepared] : client.statements) {
+        statements.emplace_back(name, prepared.statement);
+    }
+    archive.list(1, statements, [&](auto &named) {
+        auto &[name, statement] = named;
+        archive.field(1, name);
+        archive.field(2, statement.command);
+        archive.field(3, statement.argument);
+        archive.field(4, statement.value);
+        const ConsoleCommand command = find_console_command(statement, worker_.config());
+        if (archive.is_restoring() && command.first_step != nullptr) {
+            client.statements[name] = {statement, command.first_step, ResultColumns(command.columns), std::nullopt};
+        }
+    });
+    archive.choice(2, client.transaction_status, {'I', 'T', 'E'});
+    archive.field(3, client.skips_to_sync);
+}
+
 void AdminConsole::tick() {
     std::erase_if(clients_, [this](const auto &entry) { return worker_.find(entry.second.id) == nullptr; });
     is_due_ = is_due_ || !clients_.empty();

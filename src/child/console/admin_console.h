@@ -34,6 +34,7 @@ class AdminConsole {
     }
 
     bool runs_command(const Session &session) const;
+    void carry(StateArchive &archive, Session &session); // in an upgrade, while the session runs no command
 
   private:
     struct Portal {

@@ -148,7 +148,8 @@ void SharedListeners::send_changes(Shared &shared) {
     std::string sql(kWithoutTimeouts);
     shared.changing = std::exchange(shared.changed, {});
     for (const std::string &name : shared.changing) {
-        sql += shared.channels.contains(name) ? listen_statement(name) : unlisten_statement(name);
+        sql += shared.channels.contains(name) || name == marker_channel_ ? listen_statement(name)
+                                                                         : unlisten_statement(name);
     }
     if (std::exchange(shared.needs_marker, false)) {
         sql += fmt::format("SET LOCAL synchronous_commit TO off;NOTIFY {}, '{}'", marker_channel_, next_marker_++);
@@ -318,6 +319,45 @@ void SharedListeners::limit_backlogs() {
         session.end({"54000", "terminating connection because the client does not read its notifications",
                      "The unread notifications exceed listener_buffer_size.", "Reconnect."});
     }
+}
+
+// -- Upgrades.
+
+// The connection goes on receiving, and gets this worker's channel for markers with its next query.
+void SharedListeners::carry_shared(StateArchive &archive, ServerConnection &server) {
+    if (archive.is_restoring()) {
+        shared_.emplace(&server.pool(), Shared())->second.connection = &server;
+        server.begin_sharing();
+    }
+    Shared &shared = shared_of(server);
+    std::vector<std::string> changed(shared.changed.begin(), shared.changed.end());
+    changed.push_back(marker_channel_);
+    archive.field(1, shared.server);
+    archive.field(2, changed);
+    if (archive.is_restoring()) {
+        shared.changed.insert(changed.begin(), changed.end());
+        is_due_ = true;
+    }
+}
+
+void SharedListeners::carry_listener(StateArchive &archive, Session &session, ServerConnection &shared) {
+    Listener &listener = listeners_[&session];
+    archive.field(2, listener.channels); // the caller has field 1
+    if (archive.is_restoring()) {
+        archive.require(std::set(listener.channels.begin(), listener.channels.end()).size() ==
+                        listener.channels.size());
+        listener.session = &session;
+        listener.is_on_shared = true;
+        session.set_shares_channels(true);
+        subscribe(listener, shared_of(shared));
+    }
+}
+
+std::string SharedListeners::undelivered(Session &session) const {
+    const auto backlog = backlogs_.find(&session);
+    const auto listener = listeners_.find(&session);
+    return (backlog != backlogs_.end() ? backlog->second.copy() : "") +
+           (listener != listeners_.end() ? listener->second.gathered : "");
 }
 
 } // namespace pgbalancer

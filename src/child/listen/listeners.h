@@ -43,6 +43,7 @@ class Pool;
 class ServerConnection;
 class ServingWorker;
 class Session;
+class StateArchive;
 struct OwnAnswer;
 
 class SharedListeners {
@@ -85,6 +86,13 @@ class SharedListeners {
     void on_shared_closed(ServerConnection &server);
     // Takes the shared connection from its listeners, and disconnects them.
     void evict(ServerConnection &server, std::string_view why);
+
+    // -- Upgrades. No listener may be moving, and the shared connections must be at rest.
+    void carry_shared(StateArchive &archive, ServerConnection &server); // reading makes `server` a shared connection
+    // Returns the connection of a session with shares_channels().
+    ServerConnection *connection_of(Session &session) const { return listeners_.at(&session).shared->connection; }
+    void carry_listener(StateArchive &archive, Session &session, ServerConnection &shared);
+    std::string undelivered(Session &session) const; // for notify()
 
   private:
     static constexpr int64_t kSlowMarkerMs = 1000; // after this time, sessions stay pinned instead of joining

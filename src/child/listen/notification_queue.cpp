@@ -60,4 +60,12 @@ std::string NotificationQueue::pop(size_t bytes) {
     return messages;
 }
 
+std::string NotificationQueue::copy() const {
+    std::string messages;
+    for (const NotificationStore::Reference message : queued_) {
+        messages += message->first;
+    }
+    return messages;
+}
+
 } // namespace pgbalancer

@@ -48,6 +48,7 @@ class NotificationQueue {
     void push(std::string_view messages); // whole messages only
     // Removes and returns the oldest messages, until these have `bytes` bytes or the queue is empty.
     std::string pop(size_t bytes = SIZE_MAX);
+    std::string copy() const; // all messages
 
   private:
     NotificationStore &store_;

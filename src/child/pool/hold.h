@@ -15,6 +15,7 @@ class Hold {
         WriteRight right = WriteRight::held;
         bool has_primary = true;
         bool is_primary_leaving = false;
+        bool is_upgrading = false;
     };
     struct Change {
         uint64_t begun = 0; // reasons
@@ -27,8 +28,9 @@ class Hold {
     Change update(const Facts &facts, int64_t now_ms) {
         const Hold before = *this;
         right_ = facts.right;
-        word_ = facts.ordered | (right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated});
-        scope_ = has(kHoldPause | kHoldSleep)                  ? Scope::all_nodes
+        word_ = facts.ordered | (right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated}) |
+                (facts.is_upgrading ? uint64_t{kHoldUpgrade} : 0);
+        scope_ = has(kOfAllServers | kHoldSleep)               ? Scope::all_nodes
                  : has(kNodeHolds) || facts.is_primary_leaving ? Scope::primary
                                                                : Scope::nothing;
         const bool was_away = unavailable_since_ms_ != 0;
@@ -42,17 +44,18 @@ class Hold {
                 .ended = before.word_ & ~word_ & kNodeHolds,
                 .is_new_order = ordered() != before.ordered(),
                 .is_cut_off = is_cut_off() && !before.is_cut_off(),
-                .may_resume =
-                    scope_ != before.scope_ || has(kHoldPause) != before.has(kHoldPause) || (was_away && !is_away)};
+                .may_resume = scope_ != before.scope_ || has(kOfAllServers) != before.has(kOfAllServers) ||
+                              (was_away && !is_away)};
     }
 
     bool any() const { return scope_ != Scope::nothing; }
     bool has(uint64_t reasons) const { return (word_ & reasons) != 0; }
+    bool is_only_for_upgrade() const { return (word_ & kNodeHolds) == kHoldUpgrade; }
     bool is_cut_off() const { return right_ == WriteRight::lost; }
     // Returns true if new transactions on the node must wait. `of_database` has the holds of the pool's database.
     bool stops(int node, int primary, uint64_t of_database = 0) const {
         return (of_database & kConsoleHolds) != 0 ||
-               (any() && (node == kPlainNode ? has(kHoldPause) : scope_ == Scope::all_nodes || node == primary));
+               (any() && (node == kPlainNode ? has(kOfAllServers) : scope_ == Scope::all_nodes || node == primary));
     }
     // Since when the node is held, or there is no primary; 0 if the node is available.
     int64_t unavailable_since_ms(int node, int primary) const {
@@ -69,12 +72,13 @@ class Hold {
 
   private:
     enum class Scope : uint8_t { nothing, primary, all_nodes };
+    static constexpr uint64_t kOfAllServers = kHoldPause | kHoldUpgrade; // plain servers too
 
-    uint64_t ordered() const { return word_ & ~uint64_t{kHoldIsolated}; }
+    uint64_t ordered() const { return word_ & ~uint64_t{kHoldIsolated | kHoldUpgrade}; }
 
     Scope scope_ = Scope::nothing;
     WriteRight right_ = WriteRight::held;
-    uint64_t word_ = 0; // Facts::ordered, plus kHoldIsolated
+    uint64_t word_ = 0; // Facts::ordered, plus this worker's own reasons
     bool is_confirmed_ = true;
     int64_t unavailable_since_ms_ = 0;
     int64_t available_since_ms_ = 0;

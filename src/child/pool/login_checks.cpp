@@ -170,7 +170,7 @@ void LoginChecks::retry_logins() {
 
 // Whether a login check may run on the node. It may during a pause, because clients still log in then.
 bool LoginChecks::may_check(int node) const {
-    const bool held = pools_.hold().has(kNodeHolds & ~uint64_t{kHoldPause});
+    const bool held = pools_.hold().has(kNodeHolds & ~uint64_t{kHoldPause | kHoldUpgrade});
     return pools_.serves(node) && (node != pools_.primary() || (worker_.topology().has_primary() && !held));
 }
 

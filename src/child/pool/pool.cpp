@@ -348,6 +348,8 @@ void Pools::watch_connection(ServerConnection &server, int64_t now_ms) {
         server.give_up();
     } else if (server.close_needed()) {
         replacements_.replace_leased(server);
+    } else if (static_cast<uint32_t>(server.slot()) >= worker_.shared().max_pool() && !server.stale()) {
+        replacements_.expire(server, "max_pool was lowered");
     }
 }
 

@@ -142,6 +142,13 @@ class Pools {
     // The subpools whose waiters may be better off at another worker. between_turns() serves those that are left.
     const std::vector<Subpool *> &movable() const { return movable_; }
 
+    // -- Upgrades (pool_pause.cpp).
+    void hold_for_upgrade(bool holds);
+    // Closes the free connections, after saving their sequence values. Returns true if only leased ones are left.
+    bool close_unleased();
+    // Adds a connection of the former program, whatever the limits are. Returns null if the worker has no slot left.
+    ServerConnection *adopt(Pool &pool, int node, UniqueFd socket);
+
     // Saves sequence values before `next` or the pool uses the connection. Returns true if it is busy with that.
     bool save_sequences(ServerConnection &server, const Borrower *next = nullptr) {
         return server.sequence_state().any() && borrowers_.save_sequences(server, next);
@@ -379,6 +386,7 @@ class Pools {
     ClosingConnections closing_;
     PoolTable pools_;
     Hold hold_;
+    bool is_upgrading_ = false;
     size_t waiting_ = 0;
     bool waited_ = false;        // a session was waiting at the last tick
     bool unpinning_due_ = false; // a session waits, and others may keep connections only for their sequence values

@@ -1,7 +1,8 @@
 // pool_pause.cpp: what Pools does when a node cannot be used: holds, changes of the nodes, and silent nodes.
 //
 // During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or failover, a restart of the
-// primary, a missing primary, sleeping servers, or that this instance may not use the primary (write_mandate.h).
+// primary, a missing primary, sleeping servers, an upgrade, or that this instance may not use the primary
+// (write_mandate.h).
 //
 // A session that needs the node waits in its subpool for at most failover_hold_timeout, and no more is read from its
 // client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or
@@ -47,6 +48,8 @@ ClientError Pools::unavailable_error(std::string_view limit) const {
         error.message = "the primary is being restarted";
     } else if (hold_.has(kHoldFailover)) {
         error.message = "the primary is unavailable during a failover";
+    } else if (hold_.has(kHoldUpgrade)) {
+        error.message = "pgbalancer is being upgraded";
     } else {
         error.message = "no primary is available";
         error.detail =
@@ -92,7 +95,8 @@ void Pools::refresh_hold() {
     const Hold::Change change = hold_.update({.ordered = worker_.shared().hold(),
                                               .right = worker_.write_mandate().right(),
                                               .has_primary = nodes.has_primary(),
-                                              .is_primary_leaving = primary_ >= 0 && nodes[primary_].leaving},
+                                              .is_primary_leaving = primary_ >= 0 && nodes[primary_].leaving,
+                                              .is_upgrading = is_upgrading_},
                                              worker_.now_ms());
     const bool has_database_changed = change.is_new_order && refresh_database_holds();
     if (((change.begun & kHoldFailover) != 0 || change.is_cut_off) && primary_ >= 0) {
@@ -202,7 +206,7 @@ void Pools::enforce_hold_limits() {
     SharedState &shared = worker_.shared();
     while (!newly_held_.empty()) { // a refused session may begin to wait again with its next statement
         for (Borrower *waiter : std::exchange(newly_held_, {})) {
-            if (!waiter->is_kept_waiting() || unavailable_since_ms(primary_) == 0) {
+            if (!waiter->is_kept_waiting() || unavailable_since_ms(primary_) == 0 || hold_.is_only_for_upgrade()) {
                 continue;
             }
             if (cut_off() && waiter->wanted_node() == primary_) {
@@ -266,6 +270,43 @@ void Pools::watch_use(int64_t now_ms) {
             }
         });
     }
+}
+
+// -- Upgrades.
+
+void Pools::hold_for_upgrade(bool holds) {
+    is_upgrading_ = holds;
+    refresh_hold();
+}
+
+bool Pools::close_unleased() {
+    bool are_closed = true;
+    for_each_connection([&](ServerConnection &server) {
+        if (server.is_free() && server.sequence_state().any() && server.pool().saves_sequences() &&
+            borrowers_.fetch_sequences(server)) {
+            std::erase(subpool_of(server).idle, &server);
+        } else if (server.is_free()) {
+            server.close();
+        }
+        are_closed = are_closed && (server.state() == ServerConnection::State::closed ||
+                                    server.state() == ServerConnection::State::leased);
+    });
+    return are_closed && closing_.count() == 0;
+}
+
+ServerConnection *Pools::adopt(Pool &pool, int node, UniqueFd socket) {
+    Subpool &subpool = pool.subpool(node);
+    if (static_cast<uint32_t>(slots_.first_free()) >= worker_.shared().sizes().slot_capacity() ||
+        places_.take(subpool.taker, pool.place_keys(worker_.index(), node), {}, worker_.now_ms()) != PlaceLimit::none) {
+        return nullptr;
+    }
+    subpool.open++;
+    pool.mark_not_uniform();
+    ServerConnection &server =
+        slots_.add(std::make_unique<ServerConnection>(*this, pool, slots_.first_free(), node), subpool.taker);
+    server.adopt(std::move(socket));
+    publish_counts();
+    return &server;
 }
 
 // -- Nodes that are added, are lost or change their role.

@@ -1,5 +1,8 @@
 #include "child/protocol/endpoint.h"
 
+#include "child/protocol/relay.h"
+#include "child/protocol/tls_stream.h"
+
 #include <algorithm>
 #include <cerrno>
 #include <cstdlib>
@@ -170,6 +173,35 @@ void Endpoint::on_sent(std::string_view bytes, ssize_t result, CounterShm *writt
     pending_.append(bytes);
     if (broken_ || blocked()) {
         on_blocked();
+    }
+}
+
+GivenSocket Endpoint::give_away() {
+    io_.disarm();
+    batched_sends_ = nullptr;
+    broken_ = true;
+    GivenSocket given{std::move(fd_), std::move(tls_), std::string(pending_.view()), std::exchange(sealed_, false)};
+    pending_.clear();
+    return given;
+}
+
+// The pending bytes of a socket that needs a relay stay with that relay.
+void Endpoint::carry_socket(StateArchive &archive, CounterShm *relayed) {
+    TlsDescription description;
+    if (tls_ != nullptr) {
+        description.set(needs_relay() ? tls_->description() : std::string(tls_->portable_description()->view()));
+    }
+    const std::string_view encryption = archive.text(1, description.view());
+    const bool is_relayed = archive.value(2, tls_ != nullptr && (needs_relay() || tls_->is_relayed()));
+    const std::string_view unsent = archive.text(3, needs_relay() ? std::string_view() : pending_.view());
+    if (!archive.is_restoring()) {
+        return;
+    }
+    pending_.append(unsent);
+    if (!encryption.empty()) {
+        description.set(encryption);
+        tls_ = is_relayed ? make_relayed_tls(fd_.get(), description, relayed)
+                          : std::make_unique<KernelTls>(fd_.get(), description);
     }
 }
 

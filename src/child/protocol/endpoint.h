@@ -10,6 +10,7 @@
 
 #include "child/protocol/batched_io.h"
 #include "common/event_loop.h"
+#include "common/state_archive.h"
 #include "common/unique_fd.h"
 #include "shm/layout.h"
 #include "shm/primitives.h"
@@ -98,11 +99,20 @@ class EncryptedStream {
     // Sends the TLS close_notify alert.
     virtual void send_close_notify() = 0;
     virtual std::string description() const = 0;
-    // Returns what another process needs to take over this socket (KernelTls), or null if the socket cannot move.
-    virtual const TlsDescription *kernel_description() const { return nullptr; }
+    // Returns what another process needs to take over this socket, or null if the socket cannot move.
+    virtual const TlsDescription *portable_description() const { return nullptr; }
+    virtual bool is_relayed() const { return false; } // see relay.h
 
   protected:
     bool unread_ = false;
+};
+
+// A socket that its Endpoint has given up.
+struct GivenSocket {
+    UniqueFd fd;
+    std::unique_ptr<EncryptedStream> tls = {};
+    std::string pending = {};
+    bool is_sealed = false;
 };
 
 class Endpoint {
@@ -120,8 +130,18 @@ class Endpoint {
     // Describes the encryption as PostgreSQL logs it. Returns an empty string for an unencrypted connection.
     std::string encryption() const { return tls_ == nullptr ? std::string() : tls_->description(); }
 
+    // -- Moving the socket to another process.
+    // Whether OpenSSL has the connection's keys, which cannot leave this process.
+    bool needs_relay() const { return tls_ != nullptr && tls_->portable_description() == nullptr; }
+    // Takes the socket without a word to its peer. The endpoint is broken afterwards.
+    GivenSocket give_away();
+
   protected:
     ~Endpoint() = default;
+
+    // Carries the encryption and the pending bytes. `relayed` counts the endpoint while it uses a relay; it may be
+    // null.
+    void carry_socket(StateArchive &archive, CounterShm *relayed);
 
     // gather() enables batching: short sends wait for the end of the turn, and the socket may be read with others.
     // send_at_once() disables batching again and sends what is waiting.

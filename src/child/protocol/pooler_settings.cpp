@@ -156,4 +156,31 @@ std::string show_client_option(const ClientOptions &client_options, std::string_
     return std::visit([&](auto field) { return shown(client_options.*field); }, *find_field(name));
 }
 
+// ---- Moving the settings to another process ----
+
+void WalTicket::carry(StateArchive &archive) {
+    archive.field(1, system_identifier);
+    archive.field(2, lsn);
+    archive.field(3, timeline);
+}
+
+void ClientOptions::carry(StateArchive &archive) {
+    archive.field(1, report_route);
+    archive.field(2, report_ticket);
+    archive.field(3, cancel_abandoned);
+    archive.choice(4, strictness, {Strictness::configured, Strictness::strict});
+    archive.field(5, max_row_bytes);
+    archive.field(6, max_wait_ms);
+    archive.record(7, [&] { ticket.carry(archive); });
+}
+
+void PoolerSettings::carry(StateArchive &archive) {
+    archive.record(1, [&] { at_start_.carry(archive); });
+    archive.record(2, [&] { now_.carry(archive); });
+    archive.record(3, open_, [&] { before_.carry(archive); });
+    archive.record(4, open_, [&] { kept_.carry(archive); });
+    archive.field(5, awaited_lsn_);
+    archive.field(6, open_);
+}
+
 } // namespace pgbalancer

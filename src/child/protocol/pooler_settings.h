@@ -4,6 +4,7 @@
 #pragma once
 
 #include "common/result.h"
+#include "common/state_archive.h"
 #include "shm/node_layout.h"
 
 #include <algorithm>
@@ -30,6 +31,7 @@ struct WalTicket {
     bool covers(const WalTicket &other) const {
         return timeline != other.timeline ? timeline > other.timeline : lsn >= other.lsn;
     }
+    void carry(StateArchive &archive);
 };
 
 // Returns the ticket as text, or an empty string if there is no ticket.
@@ -60,6 +62,7 @@ struct ClientOptions {
     WalTicket ticket;                    // pgbalancer.ticket: reads must see at least this WAL position
 
     bool operator==(const ClientOptions &) const = default;
+    void carry(StateArchive &archive);
 };
 
 // Accepts, like PostgreSQL's parse_bool, unambiguous prefixes of true, false, yes, no, on, off, and 1, 0; else nullopt.
@@ -112,6 +115,7 @@ class PoolerSettings {
     // rollback.
     uint64_t awaited_lsn() const { return awaited_lsn_; }
     void note_awaited(uint64_t lsn) { awaited_lsn_ = std::max(awaited_lsn_, lsn); }
+    void carry(StateArchive &archive);
 
   private:
     ClientOptions at_start_;

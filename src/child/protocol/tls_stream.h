@@ -156,7 +156,7 @@ class KernelTls final : public EncryptedStream {
     bool is_flushed() const override;
     void send_close_notify() override;
     std::string description() const override;
-    const TlsDescription *kernel_description() const override { return &description_; }
+    const TlsDescription *portable_description() const override { return &description_; }
 
   private:
     int fd_;

@@ -1,5 +1,6 @@
 #include "child/routing/router.h"
 
+#include <bit>
 #include <limits>
 #include <utility>
 
@@ -425,9 +426,25 @@ void NodeChoice::reconsider() {
 }
 
 // Each worker has its own topology versions. The chosen node stays if both workers know the same generation of nodes.
+// After an upgrade, the nodes may have other indexes. The monotonic clock is the same, so times stay valid.
 void NodeChoice::carry(StateArchive &archive, const Topology &topology) {
-    const auto nodes = archive.value(memory_.chosen_version == topology.version() ? topology.nodes_generation() : 0);
-    archive.fields(memory_);
+    if (archive.is_upgrade()) {
+        using enum RedirectTarget::Kind;
+        RedirectTarget &redirect = memory_.redirect;
+        archive.field(1, memory_.mark_us);
+        archive.field(2, memory_.seen_us);
+        archive.field(3, memory_.read_us);
+        archive.field(4, memory_.wrote);
+        archive.field(5, memory_.wrote_in_transaction);
+        archive.field(6, memory_.untracked_statement);
+        archive.choice(7, redirect.kind, {none, primary, standby, node});
+        redirect.node_id = ShortNodeNumber{archive.value(8, static_cast<uint16_t>(redirect.node_id))};
+        redirect.ratio = std::bit_cast<float>(archive.value(9, std::bit_cast<uint32_t>(redirect.ratio)));
+        archive.require(redirect.ratio >= 0 && redirect.ratio <= 1);
+        return;
+    }
+    const auto nodes = archive.value(1, memory_.chosen_version == topology.version() ? topology.nodes_generation() : 0);
+    archive.bytes(2, memory_);
     if (nodes != 0 && nodes == topology.nodes_generation()) {
         memory_.chosen_version = topology.version();
     } else if (archive.is_restoring()) {

@@ -11,7 +11,7 @@
 #pragma once
 
 #include "child/routing/topology.h"
-#include "child/state/state_archive.h"
+#include "common/state_archive.h"
 #include "config/config.h"
 #include "shm/catalog_layout.h"
 #include "shm/names.h"

@@ -69,6 +69,8 @@ class Topology {
 
     // The index of the current or last primary, or -1 if no primary has been known yet.
     int primary() const { return primary_; }
+    // Names the last primary of the former program, after an upgrade. Call it before the first refresh().
+    void assume_primary(int index) { primary_ = index; }
     // Whether the cluster has a primary now.
     bool has_primary() const { return has_primary_; }
     // Whether some standby may get reads. If not, there is no routing decision to make.

@@ -538,4 +538,22 @@ void SessionSequences::unpin(Session &session) {
     begin_probe(session, ProbedSettings::all);
 }
 
+void SessionSequences::carry(StateArchive &archive) {
+    archive.field(1, was_unguarded_);
+    archive.record(2, values_ != nullptr, [&] {
+        SessionSequenceValues &own = make_values();
+        archive.field(1, own.from);
+        archive.require(own.from.empty() || own.from.back() == '\0');
+        archive.field(2, own.hidden);
+        archive.field(3, own.earlier);
+        archive.field(4, own.on_trial);
+        archive.record(5, own.saved.last.has_value(),
+                       [&] { own.saved.last = archive.value(1, own.saved.last.value_or(0)); });
+        archive.list(6, own.saved.current, [&archive](SequenceValue &each) {
+            archive.field(1, each.sequence);
+            archive.field(2, each.value);
+        });
+    });
+}
+
 } // namespace pgbalancer

@@ -79,6 +79,8 @@ class SessionSequences {
     static bool can_unpin(const Session &session, bool urgent);
     static void unpin(Session &session);
 
+    void carry(StateArchive &archive);
+
   private:
     SessionSequenceValues &make_values();
     SequenceAccess access_values(Session &session, uint32_t effects, const StatementRef &statement,

@@ -71,4 +71,33 @@ void ConnectionSettings::note_digest(std::string digest) {
     digests_.emplace_back(now_, std::move(digest));
 }
 
+void ConnectionSettings::carry(StateArchive &archive) {
+    carry_parameters(archive, 1, now_);
+    carry_parameters(archive, 2, startup_settings_);
+    carry_parameters(archive, 3, reported_);
+    carry_parameters(archive, 4, reported_first_);
+    archive.field(5, custom_);
+    carry_parameters(archive, 6, login_settings_);
+    archive.field(7, has_temp_schema_);
+    if (archive.value(8, distrusts_settings()) && archive.is_restoring()) {
+        distrust_settings_after(0); // the database's custom settings may be in another order now
+    }
+}
+
+void SequenceState::carry(StateArchive &archive, const SequenceUser &session) {
+    const bool has_values = archive.value(1, any());
+    const bool are_own = archive.value(2, any() && holds_latest_of(session));
+    if (archive.is_restoring() && has_values) {
+        are_own ? note_sequence_use(session) : disown();
+    }
+    if (are_own) {
+        archive.choice(3, restored_, {SequenceReads::nothing, SequenceReads::last, SequenceReads::any});
+        archive.field(4, has_all_values_);
+    }
+    archive.field(5, has_temporary_);
+    if (archive.value(6, written_by_another(session.identity)) && archive.is_restoring()) {
+        note_writer(kSeveral);
+    }
+}
+
 } // namespace pgbalancer

@@ -89,6 +89,8 @@ class ConnectionSettings {
     const std::string *digest() const;
     void note_digest(std::string digest);
 
+    void carry(StateArchive &archive); // reading needs log_in() first
+
   private:
     static constexpr size_t kMaxDigests = 8;
 
@@ -168,6 +170,9 @@ class SequenceState {
         const int64_t before = std::exchange(process_, process);
         return before != 0 && before != process;
     }
+
+    // Only `session` goes along with the connection. Values of any other session lose their owner.
+    void carry(StateArchive &archive, const SequenceUser &session);
 
   private:
     static constexpr uint64_t kSeveral = UINT64_MAX;

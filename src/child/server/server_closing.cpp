@@ -41,7 +41,7 @@ template <class Item> [[gnu::noinline]] void remove_done(std::list<Item> &items)
 
 bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) {
     const TlsConnectorRef connector = server.encrypted() ? server.connector() : nullptr;
-    if (!start(server.node(), server.descriptor(), server.cancel_key(), connector, &server)) {
+    if (!start(server.node(), server.descriptor(), server.address(), server.cancel_key(), connector, &server)) {
         return false;
     }
     requests_.back().sender = sender;
@@ -51,7 +51,7 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
     server.cancel_started();
     const ServerIds servers = server.node() == kPlainNode ? ServerIds() : worker_.topology()[server.node()].servers;
     for (size_t sent = 1; servers.has_several() && sent < kCancelsPerServer * servers.size(); sent++) {
-        if (start(server.node(), server.descriptor(), server.cancel_key(), connector, &server)) {
+        if (start(server.node(), server.descriptor(), server.address(), server.cancel_key(), connector, &server)) {
             server.cancel_started();
         }
     }
@@ -96,10 +96,11 @@ bool CancelRequests::send_to_host(const std::string &host, uint16_t port, uint32
     return true;
 }
 
-bool CancelRequests::start(int node, int peer, const CancelKey &key, TlsConnectorRef connector,
-                           ServerConnection *server) {
-    ResolvedAddress address{.size = sizeof(sockaddr_storage)};
-    if (getpeername(peer, reinterpret_cast<sockaddr *>(&address.storage), &address.size) != 0) {
+// After an upgrade, the peer of `fd` may be a relay, and not `address`.
+bool CancelRequests::start(int node, int fd, const ResolvedAddress &address, const CancelKey &key,
+                           TlsConnectorRef connector, ServerConnection *server) {
+    ResolvedAddress peer{.size = sizeof(sockaddr_storage)};
+    if (getpeername(fd, reinterpret_cast<sockaddr *>(&peer.storage), &peer.size) != 0) {
         return false; // the connection is already broken
     }
     Request &request = add(node, key);
@@ -278,7 +279,7 @@ void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, Work w
                                       .node = server.node(),
                                       .pool = &server.pool(),
                                       .host = server.host(),
-                                      .address = server.address().host(),
+                                      .address = server.address(),
                                       .key = server.cancel_key(),
                                       .connector = server.encrypted() ? server.connector() : nullptr,
                                       .work = work,
@@ -300,7 +301,8 @@ void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, Work w
 
 void ClosingConnections::cancel(ClosingConnection &connection) {
     connection.since_ms = pools_.worker().now_ms();
-    pools_.cancels().send(connection.node, connection.fd.get(), connection.key, connection.connector);
+    pools_.cancels().send(connection.node, connection.fd.get(), connection.address, connection.key,
+                          connection.connector);
 }
 
 void ClosingConnections::ClosingConnection::on_io(short) {
@@ -341,7 +343,8 @@ void ClosingConnections::drop_silent(SilenceWatch &silence) {
 // Whether the pool has turned from this plain server to another. The former server may never answer again.
 bool ClosingConnections::is_of_former_server(const ClosingConnection &connection) const {
     return connection.node == kPlainNode &&
-           (connection.pool->is_replaced() || pools_.worker().resolver().has_left(connection.host, connection.address));
+           (connection.pool->is_replaced() ||
+            pools_.worker().resolver().has_left(connection.host, connection.address.host()));
 }
 
 void ClosingConnections::tick(int64_t now_ms) {

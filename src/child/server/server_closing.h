@@ -45,10 +45,10 @@ class CancelRequests {
     // follows.
     bool send_for_delayed(ServerConnection &server, const CancelSender &sender = {});
     void repeat_if_due(ServerConnection &server); // called at each tick
-    // Cancels a server process that no longer has a session. The request goes to the remote address of socket `peer`.
+    // Cancels a server process that no longer has a session. `fd` is its connection.
     // `connector` encrypts the request; it is null if the process's own connection is not encrypted.
-    void send(int node, int peer, const CancelKey &key, TlsConnectorRef connector) {
-        (void)start(node, peer, key, std::move(connector), nullptr);
+    void send(int node, int fd, const ResolvedAddress &address, const CancelKey &key, TlsConnectorRef connector) {
+        (void)start(node, fd, address, key, std::move(connector), nullptr);
     }
     // Passes a client's request on to another pooler. Returns false if too many requests are under way.
     bool send_to_host(const std::string &host, uint16_t port, uint32_t pid, uint32_t secret,
@@ -90,7 +90,8 @@ class CancelRequests {
         void write();
     };
     Request &add(int node, const CancelKey &key);
-    bool start(int node, int peer, const CancelKey &key, TlsConnectorRef connector, ServerConnection *server);
+    bool start(int node, int fd, const ResolvedAddress &address, const CancelKey &key, TlsConnectorRef connector,
+               ServerConnection *server);
     void finish(Request &request);
 
     Worker &worker_;
@@ -128,7 +129,7 @@ class ClosingConnections {
         int node;
         const Pool *pool; // lives while it has a place
         std::string host;
-        PeerAddress address;
+        ResolvedAddress address;
         CancelKey key;
         TlsConnectorRef connector; // null if the connection is not encrypted
         Work work;

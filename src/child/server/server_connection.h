@@ -88,6 +88,15 @@ class ServerConnection final : public Endpoint, public OwedReplies {
               std::optional<DnsClient::Addresses> addresses = std::nullopt);
     void open_replication(const NodeSnapshot &node, std::string startup_packet, DnsClient::Addresses addresses);
     void open_for(ConnectionOwner &owner, const NodeSnapshot &node, std::string packet, DnsClient::Addresses addresses);
+    // In an upgrade, adopt() takes the place of these. It takes a socket that has logged in, and carry() the rest.
+    // Nothing is read or sent before resume().
+    void adopt(UniqueFd socket);
+    void carry(StateArchive &archive, const SequenceUser &session);
+    // Whether carry() can write the present state: nothing runs, and no message is on its way.
+    bool is_at_rest() const {
+        return !busy() && !mid_reply() && !blocked() && !broken() && !cancel_in_flight() && ahead_ == 0 &&
+               rest_bytes_ == 0 && end_ == End::none;
+    }
     // Assigns a replication connection to its session before the connection is open.
     void bind_replication(Borrower &session) { session_ = &session; }
     // Closes the connection without notifying a session. The pool calls it when a login has failed or is abandoned.

@@ -467,13 +467,17 @@ StatementReplay::Made StatementReplay::materialise(const Classification &what) {
         }
     }
     // A statement that can see all prepared statements must see the client's and no others.
-    for (auto shared = server_.statements().take_any(); shared.statement; shared = server_.statements().take_any()) {
-        evict(server_, shared.statement, shared.version);
-    }
+    close_shared_statements(server_);
     for (NamedStatement &named : client_.named()) {
         make(named);
     }
     return made;
+}
+
+void close_shared_statements(ServerConnection &server) {
+    for (auto shared = server.statements().take_any(); shared.statement; shared = server.statements().take_any()) {
+        evict(server, shared.statement, shared.version);
+    }
 }
 
 } // namespace pgbalancer

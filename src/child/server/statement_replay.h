@@ -100,4 +100,7 @@ class StatementReplay {
     LeaseStatements &here_;
 };
 
+// Sends Close for each statement that is prepared under a name of pgbalancer's. Sends no Sync.
+void close_shared_statements(ServerConnection &server);
+
 } // namespace pgbalancer

@@ -6,7 +6,7 @@
 
 #include "child/protocol/endpoint.h"
 #include "child/session/waits.h"
-#include "child/state/state_archive.h"
+#include "common/state_archive.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>
@@ -90,7 +90,7 @@ class ClientBuffer {
                (can_proceed() ? empty() : (waits_ & kWaitsWith<&WaitRules::moves, false>) == 0);
     }
     void carry(StateArchive &archive) {
-        if (const std::string_view unread = archive.text(kept()); archive.is_restoring()) {
+        if (const std::string_view unread = archive.text(1, kept()); archive.is_restoring()) {
             keep(unread);
         }
     }

@@ -228,12 +228,26 @@ void DeferredTransaction::fail_on_server(Session &session) {
 }
 
 void DeferredTransaction::carry(StateArchive &archive, Session &session) {
-    if (const std::string_view text = archive.text(deferred() ? begin_->text() : std::string_view()); !text.empty()) {
-        archive.fields(bound_);
-        if (archive.is_restoring()) {
-            begin(intern_statement(session, text, std::string_view("\0\0", 2)));
-        }
+    archive.choice(1, state_,
+                   {State::none, State::deferred, State::failed, State::failed_here, State::lost, State::lost_batch,
+                    State::uncertain_batch});
+    const std::string_view text = archive.text(2, begin_ ? begin_->text() : std::string_view());
+    if (archive.is_restoring() && !text.empty()) {
+        begin_ = intern_statement(session, text, std::string_view("\0\0", 2));
     }
+    archive.field(3, queried_);
+    archive.field(4, bound_);
+    archive.record(5, local_settings() != nullptr, [&] {
+        if (archive.is_restoring()) {
+            begin_local_settings(session.settings.reported());
+        }
+        local_settings()->carry(archive, session);
+    });
+    const std::string_view rest = archive.text(6, kept_ ? kept_->rest_of_result : std::string_view());
+    if (archive.is_restoring() && !rest.empty()) {
+        keep_rest_of_result(std::string(rest));
+    }
+    archive.require(begin_ || !(deferred() || has_savepoint()));
 }
 
 } // namespace pgbalancer

@@ -107,6 +107,7 @@ class Traces {
     Passed pass_boundary();
     // Returns and clears the effects after a read on a standby. They are not added to earlier_effects().
     uint32_t forget_effects() { return std::exchange(effects_, 0); }
+    void carry(StateArchive &archive); // only at a boundary
 
   private:
     [[gnu::cold]] void note_end_bound(std::string_view portal, StatementKind kind);
@@ -211,6 +212,7 @@ class TableChanges {
     void announce_ddl(Session &session);
     [[gnu::cold]] void note_two_phase(Session &session, StatementKind kind, std::string_view text);
     static void on_two_phase_tag(Session &session, std::string_view tag);
+    void carry(StateArchive &archive); // only at a boundary
 
   private:
     [[gnu::cold]] void note_by_words(Session &session, StatementKind kind, std::string_view text);
@@ -359,6 +361,9 @@ struct Lease {
         std::destroy_at(this);
         std::construct_at(this);
     }
+
+    // Carries what lasts from one transaction to the next, in an upgrade (session_transfer.cpp).
+    void carry(StateArchive &archive);
 
     Traces traces;
     OwnQuery own_query;

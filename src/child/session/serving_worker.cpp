@@ -183,20 +183,24 @@ void ServingWorker::close_unauthenticated() {
     }
 }
 
-bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
+Session *ServingWorker::add_empty_session(UniqueFd fd) {
     auto index = find_free_index();
     if (!index) {
         close_unauthenticated();
         index = find_free_index();
     }
-    if (!index) {
+    return index ? &add_session(*index, std::move(fd), nullptr) : nullptr;
+}
+
+bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
+    Session *added = add_empty_session(std::move(fd));
+    if (added == nullptr) {
         SessionTransfer::discard(*this, state);
         bump(counters().disconnections);
         return false;
     }
-    Session &added = add_session(*index, std::move(fd), nullptr);
-    if (!SessionTransfer::restore(added, state)) {
-        added.close();
+    if (!SessionTransfer::restore(*added, state)) {
+        added->close();
         return false;
     }
     return true;
@@ -246,7 +250,7 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
     if (!full && !may_be_admin && !has_login_permit()) {
         full = too_many_logins();
     }
-    const auto index = !full ? find_free_index() : std::nullopt;
+    const auto index = !full && session_count_ < most_sockets() ? find_free_index() : std::nullopt;
     if (!index) {
         refuse_before_startup(fd, full ? *full : too_many_clients());
         bump(counters().disconnections);
@@ -276,11 +280,17 @@ std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &addre
                        "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
 }
 
+// The limit on open files has been made to fit this many.
+uint64_t ServingWorker::most_sockets() {
+    return config().pgbouncer_pools ? shared().sizes().sessions_per_worker
+                                    : static_cast<uint64_t>(config().max_client_conn) + kSessionMargin;
+}
+
 bool ServingWorker::are_login_permits_taken() {
     const int max_clients = config().max_login_connections;
     // The console's clients may exceed max_client_conn, and only the startup packet shows which clients these are.
-    const uint64_t usual = config().is_console(kConsoleName) ? shared().sizes().sessions_per_worker
-                                                             : static_cast<uint64_t>(config().max_client_conn);
+    const uint64_t usual =
+        config().is_console(kConsoleName) ? most_sockets() : static_cast<uint64_t>(config().max_client_conn);
     return shared().logging_in_total() >= (max_clients == 0 ? usual : static_cast<uint64_t>(max_clients));
 }
 

@@ -61,6 +61,8 @@ class ServingWorker : public Worker, public Borrowers {
 
     // Takes a session from another worker. Returns false if `state` is invalid or no session slot is free.
     [[nodiscard]] bool take_over(UniqueFd fd, std::string_view state);
+    // Adds a session for SessionTransfer::carry() to fill. Returns null if no session slot is free.
+    Session *add_empty_session(UniqueFd fd);
     void session_closed(Session &session);
     Session *session(uint32_t index) { return index < sessions_.size() ? sessions_[index].get() : nullptr; }
     Session *find(const SessionId &id) final {
@@ -169,6 +171,7 @@ class ServingWorker : public Worker, public Borrowers {
     Session &add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login);
     void close_unauthenticated();
     std::unique_ptr<Login> make_login(const PeerAddress &address, bool has_asked_for_tls);
+    uint64_t most_sockets();
     bool are_login_permits_taken();
     bool has_login_permit();
     void note_refusal(const char *limit, const PeerAddress &address);

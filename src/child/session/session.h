@@ -56,7 +56,7 @@ inline LeaseMemory &memory_of(const ServerConnection &once_leased) {
 }
 
 // The parts that go with a session to another worker. A part's can_move() says whether its present state allows that,
-// and its carry() writes or reads that state (../state/state_archive.h).
+// and its carry() writes or reads that state (common/state_archive.h). An upgrade carries more states.
 struct Portable {
     ClientLogin login;
     Registration registration;
@@ -167,6 +167,7 @@ class Session final : public Portable, public Borrower {
     bool lease(std::string_view data);
     bool request_server(std::string_view data = {});
     void repeat_server_request(bool keeps_time);
+    void continue_lease(ServerConnection &server); // of a pinned session, after an upgrade
     // Sets those pins that are not among unpinned().
     void set_pins(uint16_t pins);
     // The reasons for which the session does not keep its server connection; see Pool::unpinned().
@@ -267,6 +268,7 @@ class Session final : public Portable, public Borrower {
     inline StatementRef classify(std::string_view text);
     inline Step answer_here(const StatementRef &statement, std::string_view text);
     inline bool choose_node(const StatementRef &statement, std::string_view text, size_t bytes);
+    inline void begin_lease(ServerConnection &server);
     void attach(ServerConnection &server);
     inline void count_wait();
     inline bool prepare_server(const StatementRef &statement, uint32_t effects, std::string_view text);
@@ -321,7 +323,20 @@ bool at_boundary(const Session &session);
 void take_pinned_connection(Session &session);
 bool waits_for_unavailable_node(const Session &session);
 
-// Moves a session to another worker (session_transfer.cpp). ../worker/handover.h decides which sessions move.
+// Names a pool for another process.
+struct CarriedPool {
+    std::string database;
+    std::string user;
+    SessionTarget sessions = SessionTarget::primary;
+
+    CarriedPool(StateArchive &archive, StateArchive::Field number, const Pool *own); // `own` is null when reading
+    Pool &find_or_make(Pools &pools) const { return pools.find_or_make(database, user, sessions); }
+};
+// Tells the other process what this one has learned about the pool's database.
+void carry_pool_facts(StateArchive &archive, Pool &pool);
+
+// Moves a session to another worker, or to the next program (session_transfer.cpp). ../worker/handover.h decides which
+// sessions move, and ../worker/saved_sessions.h adds what only an upgrade carries.
 class SessionTransfer {
   public:
     static bool may_leave(Session &session);
@@ -337,8 +352,13 @@ class SessionTransfer {
     // Releases a moved client's slots in the connection limits when the receiving worker has no slot for it.
     static void discard(ServingWorker &worker, std::string_view state);
 
+    // The two steps of restore(). The first reads and sends nothing.
+    static void carry(StateArchive &archive, Session &session);
+    static void resume(Session &session);
+
   private:
-    static bool carry(StateArchive &archive, Session &session);
+    static void carry_address(StateArchive &archive, Session &session);
+    static void join_pool(Session &session, const CarriedPool &pool);
 };
 
 } // namespace pgbalancer

@@ -410,21 +410,31 @@ void Session::on_hold_ended() {
 
 // -- 7. prepare_server: the settings are replayed once per lease; sequence values and BEGIN before the statement.
 
-// Begins a lease, at once or when the session has waited in the queue (on_lease()).
-void Session::attach(ServerConnection &server) {
+[[gnu::always_inline]] inline void Session::begin_lease(ServerConnection &server) {
     server_ = &server;
     if (server.attachment == nullptr) [[unlikely]] {
         server.attachment = std::make_unique<LeaseMemory>();
     }
     memory_of(server).log.begin_lease();
     server.lease_to(*this);
+    this_lease.seen_definitions = database().seen_definitions();
+    bump(worker.counters().active_connections);
+    worker.topology().lease_begins(server.node());
+}
+
+void Session::continue_lease(ServerConnection &server) {
+    begin_lease(server);
+    node_choice.set_route({.node = server.node(), .reason = RouteReason::pinned});
+    server.publish_info(pin_reason_text(pins_));
+}
+
+// Begins a lease, at once or when the session has waited in the queue (on_lease()).
+void Session::attach(ServerConnection &server) {
+    begin_lease(server);
     if (transaction.deferred() && !node_choice.is_chosen() && worker.topology().size() > 1) {
         server.want_input_copy(); // for another primary, if this one is lost
     }
     count_wait();
-    this_lease.seen_definitions = database().seen_definitions();
-    bump(worker.counters().active_connections);
-    worker.topology().lease_begins(server.node());
     if (this_lease.pending && has_leased_leftovers(*this)) [[unlikely]] {
         this_lease.barrier = true; // a pipelined request may need another connection
     }

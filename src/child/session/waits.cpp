@@ -118,6 +118,9 @@ bool Session::may_start() {
         take_pinned_connection(*this);
         return false;
     }
+    if (pins_ == kNotPinned && worker.pools().hold().is_only_for_upgrade()) {
+        return true; // the upgrade waits for the end of this lease
+    }
     // During a hold, a pinned session keeps its server connection, but starts nothing new on it. The console's PAUSE
     // lets sessions in session mode continue.
     if ((worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply()) ||

@@ -166,4 +166,21 @@ std::string LocalSettings::end(Session &session, bool commits) const {
     return {};
 }
 
+void LocalSettings::carry(StateArchive &archive, Session &session) {
+    carry_parameters(archive, 1, reported_before_);
+    archive.list(2, kept_, [&](Statement &each) {
+        using enum Kind;
+        archive.choice(1, each.kind, {other, local_setting, session_setting, savepoint, savepoint_end});
+        archive.field(2, each.name);
+        archive.field(3, each.text);
+        archive.field(4, each.messages);
+        if (archive.is_restoring()) {
+            FieldReader parse(each.messages);
+            parse.bytes(kHeaderBytes + 1); // up to the end of the empty name
+            each.statement = classify_for(session, parse.string());
+        }
+    });
+    archive.field(3, changes_parsing_);
+}
+
 } // namespace pgbalancer

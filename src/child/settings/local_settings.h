@@ -66,6 +66,8 @@ class LocalSettings {
     // Ends a transaction that has not opened on the primary. Returns the ParameterStatus messages for that.
     std::string end(Session &session, bool commits) const;
 
+    void carry(StateArchive &archive, Session &session); // only while no read runs
+
   private:
     // `other` is a read in `sent_`. In `kept_`, it is a statement that has been undone or released, or that did so.
     enum class Kind : uint8_t { other, local_setting, session_setting, savepoint, savepoint_end };

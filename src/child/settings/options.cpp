@@ -131,11 +131,14 @@ void PoolerOptions::adopt(Session &session, const PoolerSettings &settings) {
 }
 
 void PoolerOptions::carry(StateArchive &archive, Session &session) {
-    if (archive.value(in_use())) {
-        archive.fields(make_state().settings, make_state().ticket);
-        if (archive.is_restoring()) {
-            apply(session, now());
-        }
+    State &state = make_state();
+    archive.record(1, [&] { state.settings.carry(archive); });
+    archive.record(2, [&] { state.ticket.carry(archive); });
+    archive.field(3, state.portal);
+    const std::string_view bound = archive.text(4, state.bound ? state.bound->text() : std::string_view());
+    if (archive.is_restoring()) {
+        state.bound = bound.empty() ? state.bound : intern_statement(session, bound, std::string_view("\0\0", 2));
+        apply(session, now());
     }
 }
 

@@ -34,6 +34,10 @@ class CommitTicket {
     }
     // Returns the newer of the cached ticket and `given`, the ticket that the session's reads must see.
     const WalTicket &newest(const WalTicket &given) const { return ticket_.covers(given) ? ticket_ : given; }
+    void carry(StateArchive &archive) {
+        archive.record(1, [&] { ticket_.carry(archive); });
+        archive.field(2, received_us_);
+    }
 
   private:
     WalTicket ticket_;
@@ -83,7 +87,7 @@ class PoolerOptions {
     const ClientOptions &now() const { return state_ ? state_->settings.now() : kDefaults; }
     void adopt(Session &session, const PoolerSettings &settings);
     bool can_move(bool in_transaction) const { return !in_transaction || !in_use(); }
-    void carry(StateArchive &archive, Session &session);
+    void carry(StateArchive &archive, Session &session); // to write, call only if in_use()
     void reset_all(Session &session);
     void end_transaction(Session &session, bool committed); // call only if in_use()
     // Called when the transaction that has just ended was rolled back.

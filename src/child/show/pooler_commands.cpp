@@ -182,7 +182,7 @@ PoolerRows pool_rows(const CommandContext &context, std::string_view) {
     PoolerRows rows;
     for (int w = 0; w < shared.worker_count(); w++) {
         const PoolerRow worker = worker_columns(shared.worker(w));
-        for (uint32_t slot = 0; slot < (show_unused ? slots : shared.used_slots(w)); slot++) {
+        for (uint32_t slot = 0; slot < std::max(show_unused ? slots : 0, shared.used_slots(w)); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (shared.connection(w, static_cast<int>(slot)).read(info, lease)) {
@@ -191,7 +191,7 @@ PoolerRows pool_rows(const CommandContext &context, std::string_view) {
                                                time_text(info.create_time_us), time_text(lease.lease_time_us), "", "0",
                                                "3", info.protocol_minor, lease.uses, info.server_pid,
                                                is_leased(lease.state) ? "1" : "0", name_of(lease.state)}));
-            } else if (show_unused) {
+            } else if (show_unused && slot < slots) {
                 rows.push_back(joined(worker, {slot, "", "", "", "", "", "", "0", "0", "0", "0", "0", "0",
                                                name_of(ConnectionState::unused)}));
             }

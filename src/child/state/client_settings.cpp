@@ -10,22 +10,14 @@
 namespace pgbalancer {
 
 void ClientSettings::carry(StateArchive &archive) {
-    const auto carry_set = [&archive](const ParameterSetRef &own) {
-        ParameterSet::Entries entries;
-        const auto count = archive.value(static_cast<uint32_t>(own->entries().size()));
-        for (uint32_t i = 0; i < count && archive.ok(); i++) {
-            const bool writes = !archive.is_restoring();
-            const std::string_view name = archive.text(writes ? own->entries()[i].name : std::string_view());
-            const std::string_view value = archive.text(writes ? own->entries()[i].value : std::string_view());
-            if (archive.is_restoring()) {
-                entries.push_back({std::string(name), std::string(value)});
-            }
-        }
-        return archive.is_restoring() ? own->table().intern(std::move(entries)) : own;
-    };
-    at_start_ = carry_set(at_start_);
-    now_ = carry_set(now_);
-    if (const ParameterSetRef reported = carry_set(reported_); archive.is_restoring()) {
+    ParameterSetRef reported = reported_;
+    carry_parameters(archive, 1, at_start_);
+    carry_parameters(archive, 2, now_);
+    carry_parameters(archive, 3, reported);
+    archive.field(4, requires_startup_settings_);
+    archive.field(5, followed_login_trigger_);
+    archive.field(6, chose_role_);
+    if (archive.is_restoring()) {
         note_reported(reported);
     }
 }

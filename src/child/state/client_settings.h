@@ -8,7 +8,7 @@
 #pragma once
 
 #include "child/state/parameter_set.h"
-#include "child/state/state_archive.h"
+#include "common/state_archive.h"
 #include "sql/fingerprint.h"
 
 namespace pgbalancer {
@@ -20,7 +20,7 @@ class ClientSettings {
     explicit ClientSettings(const ParameterSetRef &none) : at_start_(none), now_(none), reported_(none) {}
 
     void start_with(const ParameterSetRef &settings) { at_start_ = now_ = settings; } // called at login
-    // `by_mode`: the session is in session mode, for which the other worker requires the startup settings too.
+    // `by_mode`: the session is in session mode, and so needs a connection of its own in any worker.
     bool can_move(bool by_mode) const {
         return (by_mode || !requires_startup_settings_) && !chose_role_ && !has_custom();
     }

@@ -57,6 +57,16 @@ void CodeNames::add(std::string_view name, bool written) {
     }
 }
 
+void CodeNames::carry(StateArchive &archive) {
+    std::vector<std::pair<std::string, bool>> names(written_.begin(), written_.end());
+    archive.list(1, names, [&](std::pair<std::string, bool> &name) {
+        archive.field(1, name.first);
+        archive.field(2, name.second);
+        add(name.first, name.second);
+    });
+    archive.field(2, has_code_);
+}
+
 void CodeNames::add_statement(const Classification &what, std::string_view text) {
     has_code_ |= !what.functions.empty();
     for (const auto *names : {&what.functions, &what.builtins}) {

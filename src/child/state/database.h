@@ -32,6 +32,7 @@ class CodeNames {
     bool empty() const { return written_.empty(); }
     // Whether a statement has called a user's function by name, or had code of its own.
     bool has_code() const { return has_code_; }
+    void carry(StateArchive &archive);
 
   private:
     static constexpr size_t kMaxNames = 10000; // beyond this limit, the names have the effects of any name

@@ -354,4 +354,28 @@ std::vector<std::string> settings_statements(const ParameterSet &from, const Par
     return statements;
 }
 
+// -- Moving a set to another process.
+
+void carry_parameters(StateArchive &archive, StateArchive::Field number, ParameterSet::Entries &entries) {
+    archive.list(number, entries, [&archive](ParameterSet::Entry &entry) {
+        archive.field(1, entry.name);
+        archive.field(2, entry.value);
+    });
+}
+
+void carry_parameters(StateArchive &archive, StateArchive::Field number, ParameterSetRef &set) {
+    if (archive.is_restoring()) {
+        ParameterSet::Entries entries;
+        carry_parameters(archive, number, entries);
+        set = set->table().intern(std::move(entries));
+        return;
+    }
+    for (const ParameterSet::SharedEntry &entry : set->entries()) {
+        archive.record(number, [&] {
+            archive.interned(1, entry.name);
+            archive.interned(2, entry.value);
+        });
+    }
+}
+
 } // namespace pgbalancer

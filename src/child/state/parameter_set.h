@@ -6,6 +6,7 @@
 // settings. Single-threaded, per worker. A set must not outlive its table.
 #pragma once
 
+#include "common/state_archive.h"
 #include "sql/classification.h"
 
 #include <cstdint>
@@ -128,6 +129,10 @@ class ParameterSetTable {
     std::unordered_multimap<uint64_t, ParameterSet *> sets_;
     std::unordered_map<std::string, uint32_t> texts_; // each string, and the number of entries that refer to it
 };
+
+// Writes or reads a set or its entries. `set` must not be null.
+void carry_parameters(StateArchive &archive, StateArchive::Field number, ParameterSetRef &set);
+void carry_parameters(StateArchive &archive, StateArchive::Field number, ParameterSet::Entries &entries);
 
 // -- Settings as SQL.
 

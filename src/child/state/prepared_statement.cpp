@@ -362,31 +362,40 @@ void ClientStatements::put_back(NamedStatement &&before) {
 void ClientStatements::carry(StateArchive &archive, PreparedStatementTable &table,
                              PreparedStatementTable::Context context, StatementCache &cache) {
     const PreparedStatement blank{};
-    const auto carry_one = [&](std::string_view name, ClientStatement entry) {
-        name = archive.text(name);
-        archive.fields(entry.shape, entry.borrowed_at);
-        if (archive.value(static_cast<bool>(entry.statement))) {
+    const auto carry_one = [&](ClientStatement &entry) {
+        archive.field(1, entry.shape);
+        archive.field(2, entry.borrowed_at);
+        archive.field(3, entry.has_client_name);
+        archive.record(4, static_cast<bool>(entry.statement), [&] {
             const PreparedStatement &own = entry.statement ? *entry.statement : blank;
-            const std::string_view text = archive.text(own.text());
-            const std::string_view types = archive.text(own.types());
-            const std::string_view inferred_types = archive.text(own.types_for(entry.shape));
-            context.settings = archive.text(own.settings());
-            context.literal_settings = archive.text(own.literal_settings());
-            context.rules = archive.value(own.rules());
+            const std::string_view text = archive.interned(1, own.text());
+            const std::string_view types = archive.interned(2, own.types());
+            const std::string_view inferred_types = archive.interned(3, own.types_for(entry.shape));
+            context.settings = archive.interned(4, own.settings());
+            context.literal_settings = archive.interned(5, own.literal_settings());
+            context.rules = {.standard_conforming_strings = archive.value(6, own.rules().standard_conforming_strings),
+                             .ascii_safe_encoding = archive.value(7, own.rules().ascii_safe_encoding)};
             if (archive.is_restoring()) {
                 entry.statement = table.intern(text, types, context, cache);
                 entry.version = entry.statement->version();
                 entry.statement.note_types(entry.shape, inferred_types);
             }
-        }
-        if (archive.is_restoring()) {
-            define({name, std::move(entry)});
-        }
+        });
     };
-    carry_one({}, unnamed_);
-    const size_t count = archive.value(named_.size());
-    for (size_t i = 0; i < count && archive.ok(); i++) {
-        archive.is_restoring() ? carry_one({}, {}) : carry_one(named_[i].name, named_[i]);
+    archive.record(1, [&] { carry_one(unnamed_); });
+    archive.list(2, named_, [&](NamedStatement &named) {
+        carry_one(named);
+        archive.field(5, named.name);
+        archive.require(named.statement || named.has_client_name);
+    });
+    archive.field(3, real_names_);
+    archive.require(std::ranges::is_sorted(named_, {}, &NamedStatement::name));
+}
+
+void LeaseStatements::carry(StateArchive &archive) {
+    const std::string_view context = archive.text(1, private_context_ ? *private_context_ : std::string_view());
+    if (archive.is_restoring() && !context.empty()) {
+        private_context_ = std::make_unique<std::string>(context);
     }
 }
 

@@ -9,7 +9,7 @@
 
 #include "child/protocol/pipeline.h"
 #include "child/state/parameter_set.h"
-#include "child/state/state_archive.h"
+#include "common/state_archive.h"
 #include "sql/statement_cache.h"
 
 #include <array>
@@ -236,7 +236,7 @@ class ServerStatements {
 
 // Hashes the parts of a ParameterDescription and a RowDescription that PostgreSQL compares before it reports "cached
 // plan must not change result type": parameter types, and column names, types and modifiers. Add both message bodies in
-// that order; add nothing for NoData. The value is never 0.
+// that order; add nothing for NoData. The value is never 0. Sessions keep it in an upgrade, so it must not change.
 class ShapeHash {
   public:
     bool add_parameters(std::string_view body); // returns false if the message is malformed
@@ -396,6 +396,7 @@ class LeaseStatements {
     void use_private_context();
     bool has_private_context() const { return private_context_ != nullptr; }
     void use_shared_context() { private_context_.reset(); }
+    void carry(StateArchive &archive);
     // Returns the version to record when the statement is parsed here now. If it gets a private meaning that it was not
     // defined with, the version is 0, so that it is used only once.
     uint32_t version_of(const ClientStatement &known) const;

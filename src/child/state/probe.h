@@ -43,6 +43,11 @@ constexpr uint16_t kProbedReasons = kPinnedByListen | kPinnedByTempObject | kPin
 // The pin reasons that a pool can do without; see Pool::unpinned().
 constexpr uint16_t kStateReasons = static_cast<uint16_t>(~(kPinnedByMode | kPinnedByReplication));
 
+// The reasons that a session can take to another process; see StateArchive::flags().
+inline constexpr uint16_t kCarriedPins[] = {
+    kPinnedByMode,    kPinnedByListen, kPinnedByTempObject, kPinnedByHoldCursor, kPinnedByAdvisoryLock,
+    kPinnedByPrepare, kPinnedByLoad,   kPinnedBySequence,   kPinnedBySetting,    kPinnedByUnknown};
+
 // Returns the text that pinned_reason shows for these reasons; empty for kNotPinned.
 std::string_view pin_reason_text(uint16_t reasons);
 

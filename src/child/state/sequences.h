@@ -67,6 +67,7 @@ std::optional<SavedSequenceValues> parse_quick_values(std::string_view text, con
 // sequences behind a table's defaults, its triggers or a function. It caches the result for each
 // combination of sources until the catalog may have changed. Pure; one object per database and worker.
 
+// Sessions keep these values in an upgrade.
 enum class SourceKind : char {
     filled = 1, // a relation whose defaults may be evaluated, or a sequence
     touched,    // any other relation

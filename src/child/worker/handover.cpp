@@ -33,25 +33,6 @@ size_t digest_of_secret(const Secret &secret) {
                                : std::hash<std::string_view>{}(format_secret(secret).view());
 }
 
-void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
-    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
-    if (body.secret[0] == '\0' || !secret) {
-        return;
-    }
-    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
-    if (verifier != nullptr && body.has_client_key) {
-        Key key;
-        std::ranges::copy(body.client_key, key.bytes.begin());
-        worker.keys().remember_client_key(*verifier, key);
-    }
-    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
-    if (std::holds_alternative<PlainSecret>(*secret)) {
-        worker.proven().learn(database, user, std::move(*secret));
-    } else if (worker.passwords().find(user) == nullptr) {
-        worker.pools().auth_query().learn(database, user, std::move(*secret));
-    }
-}
-
 uint32_t smallest_pool_size(const Config &config) {
     PlaceLimits limits{.pool = static_cast<uint32_t>(config.default_pool_size),
                        .database = static_cast<uint32_t>(config.max_db_connections),
@@ -82,8 +63,8 @@ void Handover::start() {
     }
 }
 
-void Handover::stop() {
-    stopped_ = true;
+void Handover::set_stopped(bool is_stopped) {
+    stopped_ = is_stopped;
     queues_to_join_.clear();
     adopt_plan({});
 }
@@ -557,24 +538,48 @@ bool AccountSharing::send(const Account &account, bool only_secret, ControlChann
     }
     account.database.copy(body.database, account.database.size());
     account.user.copy(body.user, account.user.size());
-    const Secret *secret = worker_.secret_of(account.database, account.user);
+    const bool sent = copy_secret(worker_, account.database, account.user, body) &&
+                      inbox.send_body(ControlType::open_connection, body);
+    wipe(&body, sizeof body);
+    return sent;
+}
+
+bool copy_secret(ServingWorker &worker, const std::string &database, const std::string &user, AccountBody &body) {
+    const Secret *secret = worker.secret_of(database, user);
     const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
     // Send a SCRAM verifier even if it is from pool_passwd, because the receiver may not have reloaded the file yet.
-    if (verifier != nullptr || (secret != nullptr && worker_.passwords().find(account.user) == nullptr)) {
+    if (verifier != nullptr || (secret != nullptr && worker.passwords().find(user) == nullptr)) {
         const SecretText text = format_secret(*secret);
         if (text.view().size() >= sizeof body.secret) {
             return false;
         }
         text.view().copy(body.secret, text.view().size());
     }
-    const Key *key = verifier == nullptr ? nullptr : worker_.keys().client_key(*verifier);
+    const Key *key = verifier == nullptr ? nullptr : worker.keys().client_key(*verifier);
     if (key != nullptr) {
         body.has_client_key = true;
         std::ranges::copy(key->bytes, body.client_key);
     }
-    const bool sent = inbox.send_body(ControlType::open_connection, body);
-    wipe(&body, sizeof body);
-    return sent;
+    return true;
+}
+
+void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
+    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
+    if (body.secret[0] == '\0' || !secret) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
+    if (verifier != nullptr && body.has_client_key) {
+        Key key;
+        std::ranges::copy(body.client_key, key.bytes.begin());
+        worker.keys().remember_client_key(*verifier, key);
+    }
+    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
+    if (std::holds_alternative<PlainSecret>(*secret)) {
+        worker.proven().learn(database, user, std::move(*secret));
+    } else if (worker.passwords().find(user) == nullptr) {
+        worker.pools().auth_query().learn(database, user, std::move(*secret));
+    }
 }
 
 void open_connection(ServingWorker &worker, const ControlMessage &message) {

@@ -69,6 +69,9 @@ class AccountSharing {
     std::vector<OpenRequest> requests_;
 };
 
+// Copies what another process needs to log in to servers for this account. Returns false if the secret is too long.
+bool copy_secret(ServingWorker &worker, const std::string &database, const std::string &user, AccountBody &body);
+void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body);
 // Handles another worker's message: stores the account's secret, and opens a server connection if asked to.
 void open_connection(ServingWorker &worker, const ControlMessage &message);
 
@@ -107,7 +110,7 @@ class Handover {
     Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes);
     void start();
     void apply_configuration() { shares_processors_ = shares_processors(); }
-    void stop(); // stops sending clients, but still receives them
+    void set_stopped(bool is_stopped); // while stopped, it sends no clients, but still receives them
 
     // Publishes this worker's load and compares it with the other workers'; called at every tick. `passed` is the
     // processor time used in the `wall_ns` since the last tick.

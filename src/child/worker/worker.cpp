@@ -1,12 +1,14 @@
 #include "child/worker.h"
 #include "child/session/serving_worker.h"
 #include "child/worker/handover.h"
+#include "child/worker/saved_sessions.h"
 #include "child/worker/worker_process.h"
 #include "common/assertion.h"
 #include "common/clock.h"
 #include "common/event_loop.h"
 #include "common/log.h"
 #include "common/network.h"
+#include "common/privileges.h"
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "pgclient/connection.h"
@@ -15,6 +17,7 @@
 #include <cerrno>
 #include <csignal>
 #include <fcntl.h>
+#include <poll.h>
 #include <sched.h>
 #include <sys/socket.h>
 #include <utility>
@@ -38,8 +41,18 @@ int run_worker(WorkerContext context) {
     log_set_role("worker", context.index);
     signal(SIGPIPE, SIG_IGN);
     (void)clear_libpq_environment();
-    WorkerProcess worker(std::move(context));
-    return worker.run();
+    const std::function<void()> on_relay = context.on_relay;
+    auto worker = std::make_unique<WorkerProcess>(std::move(context));
+    const int exit_code = worker->run();
+    const std::chrono::milliseconds user_timeout = worker->config().tcp_user_timeout;
+    std::vector<RelayedSocket> relayed = worker->take_relayed();
+    worker.reset();
+    if (!relayed.empty()) {
+        on_relay();
+        release_free_memory();
+        run_relay(std::move(relayed), user_timeout);
+    }
+    return exit_code;
 }
 
 WorkerProcess::WorkerProcess(WorkerContext given)
@@ -62,6 +75,7 @@ void WorkerProcess::start() {
     control().queue_when_full(loop());
     control_event_.arm<&WorkerProcess::on_control>(loop(), control().fd(), EV_READ, this);
     tick_.arm<&WorkerProcess::on_tick>(loop(), kTick, this);
+    topology().assume_primary(context().former_primary);
     start_serving();
     pools().apply_configuration();
     configure_io_uring();
@@ -69,9 +83,36 @@ void WorkerProcess::start() {
     renewals_ = shared().renewals();
     handover_.start();
     acceptor_.start();
-    if (!control().send(ControlType::ready)) {
+    if (context().gate >= 0) {
+        take_inherited_sessions();
+    } else if (!control().send(ControlType::ready)) {
         finish(kExitRestart);
     }
+}
+
+// Until the gate opens, the supervisor can give the sessions back to the former program.
+void WorkerProcess::take_inherited_sessions() {
+    SavedSessions sessions(*this, console_);
+    for (const SavedWorker &saved : context().saved) {
+        auto state = read_sealed_text(UniqueFd(saved.state));
+        std::vector<UniqueFd> sockets(saved.sockets.begin(), saved.sockets.end());
+        // An unreadable state counts as an empty one, which is invalid.
+        if (const Status restored = sessions.restore(state ? *state : std::string_view(), std::move(sockets));
+            !restored) {
+            log_at(LogLevel::fatal, "upgrade: {}", restored.error().message);
+            finish(kExitDoNotRestart);
+            return;
+        }
+        wipe(state->data(), state->size());
+        heartbeat();
+    }
+    apply_tcp_timeouts();
+    (void)control().send(ControlType::ready); // without a supervisor, the gate opens and the first turn ends the worker
+    const UniqueFd gate(context().gate);
+    await_descriptor(gate.get(), POLLIN);
+    read_clocks();
+    sessions.resume();
+    between_turns();
 }
 
 bool WorkerProcess::turn() {
@@ -90,7 +131,7 @@ bool WorkerProcess::turn() {
     batched_receives().deliver();
     between_turns();
     batched_sends().send_at_once(false);
-    if constexpr (kHasAssertions) {
+    if (kHasAssertions && !exiting()) { // after an upgrade, the sessions have no sockets
         assert_waits(*this);
     }
     return !exiting();
@@ -121,6 +162,9 @@ void WorkerProcess::between_turns() {
     }
     console_.between_turns();
     send_all();
+    if (upgrade_.is_due()) [[unlikely]] {
+        upgrade_.advance() ? finish(kExitNormal) : send_all();
+    }
 }
 
 // Sends all queued output. Runs before the loop waits, and before any client moves to another worker.
@@ -236,6 +280,7 @@ bool WorkerProcess::on_message(const ControlMessage &message) {
     case ControlType::cancel_done:
         return message.with_body<CancelSender>([this](const CancelSender &body) { on_cancel_done(body); });
     case ControlType::last_client: take_client(UniqueFd(fcntl(message.fd.get(), F_DUPFD_CLOEXEC, 0))); return true;
+    case ControlType::upgrade: upgrade_.begin(UniqueFd(fcntl(message.fd.get(), F_DUPFD_CLOEXEC, 0))); return true;
     case ControlType::survey_question:
         handover_.receive(); // the answer must cover the sessions that were sent here before the question
         return console_.on_survey_message(message);
@@ -308,7 +353,8 @@ void WorkerProcess::configure_io_uring() {
 }
 
 void WorkerProcess::on_shut_down(ShutDownMode mode) {
-    handover_.stop();
+    upgrade_.call_off();
+    handover_.set_stopped(true);
     if (is_waiting(mode)) {
         acceptor_.stop_tcp();
         refuse_logins();

@@ -6,6 +6,7 @@
 #include "child/console/connection_record.h"
 #include "child/session/serving_worker.h"
 #include "child/worker/handover.h"
+#include "child/worker/worker_upgrade.h"
 #include "child/worker/workload_policy.h"
 #include "common/event_loop.h"
 #include "common/tcp_timeouts.h"
@@ -30,8 +31,8 @@ class Acceptor {
     Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
              const std::vector<int> &listeners);
     void start();
-    void stop();     // stops accepting permanently
-    void stop_tcp(); // likewise, except on Unix-domain sockets
+    void stop();     // stops accepting until start()
+    void stop_tcp(); // stops accepting permanently, except on Unix-domain sockets
     // Sets whether this worker polls the listeners. Called at every tick.
     void set_accepting(bool accepting);
 
@@ -64,6 +65,7 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     void start();
     // Waits for events and handles them. Returns false when the worker should exit.
     bool turn();
+    std::vector<RelayedSocket> take_relayed() { return upgrade_.take_relayed(); }
 
     void share_secret(Pool &pool) override { handover_.share_secret(pool); }
     bool send_to_worker(int worker, ControlType type, std::span<const std::byte> body, int fd) override {
@@ -81,6 +83,7 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     void on_shut_down(ShutDownMode mode) override;
     void log_lost_supervisor(const Error &why) const override;
     void log_invalid_message(ControlType type) const override;
+    void take_inherited_sessions();
     void on_tick();
     void between_turns();
     void send_all();
@@ -114,6 +117,7 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     Handover handover_;
     Acceptor acceptor_;
     AdminConsole console_;
+    WorkerUpgrade upgrade_{*this, handover_, acceptor_, console_};
     SessionGauges gauges_;
     std::optional<ShutDownMode> waiting_shutdown_; // wait_for_clients or wait_for_servers, while it lasts
     bool reported_drained_ = false;

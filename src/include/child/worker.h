@@ -11,9 +11,20 @@
 
 #include <array>
 #include <cstdint>
+#include <functional>
 #include <vector>
 
 namespace pgbalancer {
+
+// Session slots that a worker has beyond max_client_conn. They serve clients that are being refused with "too many
+// clients", and cancel requests, which no limit may block.
+inline constexpr uint32_t kSessionMargin = 64;
+
+// The descriptors that one worker has handed over in an upgrade.
+struct SavedWorker {
+    int state = -1; // a sealed memfd, which refers to the sockets by their positions
+    std::vector<int> sockets = {};
+};
 
 struct WorkerContext {
     Config config;
@@ -35,6 +46,13 @@ struct WorkerContext {
     // The socket to the authenticator (see pass_descriptor()); -1 if there is no authenticator.
     int authenticator = -1;
     PositionWakeups position_wakeups = {};
+    // After an upgrade: the worker restores these sessions and takes their descriptors. It then reports `ready`, and
+    // touches no socket until the other end of the pipe `gate` is closed.
+    std::vector<SavedWorker> saved = {};
+    int gate = -1;
+    int former_primary = -1; // index in the node table
+    // Called if the process goes on as a relay (child/protocol/relay.h). It needs nothing else of this context then.
+    std::function<void()> on_relay = {};
 };
 
 int run_worker(WorkerContext context);

@@ -22,6 +22,10 @@ void drop_network_capabilities();
 // Drops the other rights that switch_user() kept: reading any file and binding any port. Does nothing for root.
 void drop_file_capabilities();
 
+// These rights end with exec(), unless the first function is called before it. The next program calls the second.
+void pass_on_file_capabilities();
+void take_file_capabilities();
+
 // Switches permanently from root to an account and its groups. With `network`, the network rights are kept, also for
 // programs that this process starts.
 Status switch_user(uid_t user, gid_t group, bool network);

@@ -282,6 +282,7 @@ struct Config {
     int max_pool = 32;                   // server connections per worker, over all nodes together
     int highest_max_pool = 32;           // a reload can raise max_pool up to this value, which is set at the start
     int max_client_conn = 10000;         // clients, over all workers
+    int highest_max_client_conn = 10000; // like highest_max_pool
     int max_user_client_connections = 0; // 0 = no limit
     int max_db_client_connections = 0;
     bool application_name_add_host = false;

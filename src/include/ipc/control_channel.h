@@ -78,6 +78,12 @@ enum class ControlType : uint16_t {
     remote_cancel = 62,
     leave = 63,         // no body, supervisor → watchdog: leave the cluster for an orderly shutdown, then exit
     ddl_for_peers = 70, // PeerDdlBody, worker → supervisor → health: with peers_via_database, DDL has ended
+    // supervisor → worker: no body; one end of a new channel for the next four types. Closing it calls the upgrade off
+    upgrade = 72,
+    upgrade_order = 73,  // UpgradeOrderBody, supervisor → worker
+    upgrade_report = 74, // UpgradeReportBody: the answer to each order except `leave`
+    saved_socket = 75,   // no body; one socket. These and the next precede the report of a successful `save`
+    saved_state = 76,    // no body; a sealed memfd (child/worker/saved_sessions.h)
 };
 
 enum class ShutDownMode : uint8_t {
@@ -211,8 +217,18 @@ enum class RequestKind : uint16_t {
     // Uses schedule and force. Answered when the operation has ended, with the state of the cluster, or as `incomplete`
     // after a few seconds. force gives up an agreed promotion although the node may be a primary.
     cancel_operation,
+    // Both begin an upgrade of this instance; `renew` keeps the running program. Long transactions are awaited for
+    // `seconds`, and then ended with force. With asks_first, the outcome only says what would happen.
+    upgrade,
+    renew,
+    // Answered with `begun` while an upgrade runs, `done` or `conflict` for the last outcome, or else `unknown`.
+    show_upgrade,
 };
+constexpr bool is_about_upgrade(RequestKind kind) {
+    return kind >= RequestKind::upgrade && kind <= RequestKind::show_upgrade;
+}
 
+// `pgbalancer upgrade` of a later version sends this to the running version. So its layout and AnswerBody's must stay.
 struct RequestBody {
     uint64_t tag; // chosen by the requester, and returned in the answer
     RequestKind kind;
@@ -259,6 +275,32 @@ struct AnswerBody {
     char message[512];    // shown to the operator; ends with a zero byte
     uint64_t schedule;    // Schedule::id if the request was scheduled for later; otherwise 0
     bool not_stored;      // the change is in effect but not saved, so a restart would lose it; `message` says so
+};
+
+// ---- Upgrades (main/upgrade.h) ----
+
+enum class UpgradeStep : uint8_t {
+    watch, // serve as usual, and report only obstacles that have lasted a second
+    hold,  // begin nothing new, and wait up to a second for the obstacles to end
+    save,  // likewise; then send the sessions, and do nothing until the next order
+    leave, // the next program has the sessions
+};
+
+struct UpgradeOrderBody {
+    UpgradeStep step;
+    bool force; // end the sessions that are still obstacles after the wait
+};
+
+// An *obstacle* is something that cannot be saved in its present state, such as an open transaction.
+struct UpgradeReportBody {
+    uint32_t sessions = 0; // that stay connected
+    uint32_t relayed = 0;  // of these
+    uint32_t replication = 0;
+    uint32_t ended = 0; // by force, in this step
+    uint32_t obstacles = 0;
+    bool has_failed = false;  // another attempt is of no use
+    int64_t lasted_ms = 0;    // of the oldest obstacle
+    FixedText<256> text = {}; // describes that obstacle, or the failure
 };
 
 // ---- The watchdog ----

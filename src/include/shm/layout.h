@@ -45,6 +45,7 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm held_bytes{0};          // bytes buffered for clients that wait while there is no primary
     CounterShm sockets{0};             // client sockets, including clients that have not logged in
     CounterShm tls_clients{0};         // of these, sockets that use TLS or are starting it
+    CounterShm relayed_clients{0};     // of these, clients whose TLS a relay of an earlier program does
     CounterShm logging_in{0};          // of `sockets`, clients that have not authenticated yet
     CounterShm waiting_logins{0};      // of these, clients whose auth_query waits because no node is up
     CounterShm certificate_expires{0}; // expiry of the certificate shown to clients, in Unix seconds; 0 = none
@@ -82,6 +83,7 @@ inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::held_bytes,
     &WorkerCountersShm::sockets,
     &WorkerCountersShm::tls_clients,
+    &WorkerCountersShm::relayed_clients,
     &WorkerCountersShm::logging_in,
     &WorkerCountersShm::waiting_logins,
     &WorkerCountersShm::certificate_expires,
@@ -314,6 +316,7 @@ enum HoldReason : uint64_t {
     kHoldRestart = 8,    // on the primary, which is being restarted
     kHoldIsolated = 16,  // on the primary: peers may have promoted another node (WatchdogShm::writes_until_us)
     kHoldSleep = 32,     // on all nodes: the servers may be asleep, and the primary has not answered again yet
+    kHoldUpgrade = 64,   // on all nodes: this worker is about to save its sessions. Never in shared memory
     // The console's commands, whose scope is a database. Each has its own reason, so that ending one leaves the others.
     kHoldConsolePause = 0x100, // PAUSE, or KILL with a name: idle server connections are closed too
     kHoldKill = 0x200,         // likewise, after KILL without a name
@@ -526,7 +529,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // Written by the supervisor. Grows after every change of a NodeSnapshot or of primary_node.
     alignas(kCacheLineBytes) std::atomic<uint64_t> nodes_generation;
     std::atomic<uint32_t> node_count;  // slots used in the node table; grows when a reload adds nodes
-    std::atomic<uint32_t> max_pool;    // connection slots per worker; grows when a reload raises max_pool
+    std::atomic<uint32_t> max_pool;    // connection slots per worker; a reload can change it
     std::atomic<int32_t> primary_node; // index, -1 = none
     DoubleSeqlockShm<AcceptedHistory> accepted_history;
     std::atomic<uint32_t> timeline;            // a copy from accepted_history, for the workers

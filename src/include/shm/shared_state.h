@@ -48,9 +48,9 @@ class SharedState {
     // node_capacity(). A slot keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
     int node_capacity() const { return static_cast<int>(sizes_.node_capacity()); }
-    // The connection slots of each worker. Only the supervisor raises their number, up to slot_capacity().
+    // The connection slots of each worker. Only the supervisor changes their number, up to slot_capacity().
     uint32_t max_pool() const { return segment().max_pool.load(std::memory_order_relaxed); }
-    void raise_max_pool(int slots) {
+    void set_max_pool(int slots) {
         segment().max_pool = std::min(static_cast<uint32_t>(slots), sizes_.slot_capacity());
     }
     int64_t start_time_us() const { return segment().start_time_us; }
@@ -234,6 +234,9 @@ class SharedState {
     uint64_t hold_of(std::string_view database) const { return hold() | hold(database); } // all that apply to it
     // Raises changes(). Fails only for a name, if too many other names are held.
     bool set_hold(uint64_t reasons, bool on, std::string_view database = {});
+    // The reasons of the console, by name_key(), or kAllNames for all databases. They last through an upgrade.
+    std::vector<std::pair<uint64_t, uint64_t>> console_holds() const;
+    void restore_console_hold(uint64_t key, uint64_t reasons); // before the first fork
     // Returns for how long sessions have been held, in microseconds, if hold_lasts(). Otherwise returns 0.
     int64_t lasting_hold_us() const;
     HoldOwner hold_owner() const {

@@ -147,6 +147,11 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     // Written by the supervisor: a peer that does not comply with that hold loses its right to write, and is then no
     // longer waited for. If false, a reachable peer may finish the work that it has begun.
     std::atomic<bool> hold_is_final{false};
+    // Written by the supervisor: an upgrade is about to replace the watchdog process.
+    std::atomic<bool> upgrades{false};
+    // Written by the supervisor after an upgrade, and cleared by the first watchdog process: the term in which the
+    // former program led, or 0 if it did not lead. Negative without an upgrade.
+    std::atomic<int64_t> upgraded_in_term{-1};
     // Written by the supervisor: this instance's own PeerView::gap.
     SeqlockShm<FixedText<200>> gap;
     CommitNoticeShm commit_notice;

@@ -336,13 +336,15 @@ VirtualAddress::VirtualAddress(Parts parts)
     : parts_(parts), watchdog_(parts.shared.watchdog()), address_(configured_virtual_address(parts.config)),
       trusted_(parts.title, parts.watch, watchdog_), commands_(parts.title, parts.watch) {}
 
-void VirtualAddress::begin() {
+void VirtualAddress::begin(int64_t led_until_us) {
     if (!parts_.config.use_watchdog) {
         return;
     }
     if (address_) {
         held_.emplace(*address_, parts_.config, watchdog_);
     }
+    // No other machine takes the address before then, because this one keeps reporting that it has it.
+    inherited_until_us_ = led_until_us == 0 ? 0 : led_until_us + std::chrono::microseconds(kAddressMaxLifetime).count();
     leftover_ = LeaderCommands::from(parts_.config).has_marker();
     watchdog_.address_here.store(leftover_, std::memory_order_release);
     timer_.arm<&VirtualAddress::update>(parts_.loop, kUpdatePeriod, this, true);
@@ -367,7 +369,11 @@ void VirtualAddress::update() {
     if (may_take) {
         watchdog_.address_possible = true;
     }
-    if (held_ && (!by_command() || held_->is_here())) {
+    // An inherited address is neither renewed nor dropped. If the kernel removes it, its connections only wait.
+    if (now_us < watchdog_.leads_until_us || now_us >= ends_us_) {
+        inherited_until_us_ = 0;
+    }
+    if (held_ && (!by_command() || held_->is_here()) && now_us >= inherited_until_us_) {
         held_->update(now_us < ends_us_ && !by_command() && (may_take || held_->is_here()));
     }
     run_commands(is_due(now_us) && (may_take || !address_ || commands_.running()), now_us);

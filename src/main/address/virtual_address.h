@@ -103,8 +103,9 @@ class VirtualAddress {
     };
     explicit VirtualAddress(Parts parts);
 
-    // Starts managing the address. Called when the service starts.
-    void begin();
+    // Starts managing the address. Called when the service starts. After an upgrade, the former program's
+    // mandate lasted until `led_until_us`; otherwise that is 0.
+    void begin(int64_t led_until_us);
     // Called when a shutdown begins. The address stays for five seconds at most, so that clients still get the shutdown
     // error.
     void stop();
@@ -129,7 +130,8 @@ class VirtualAddress {
     const std::optional<PeerAddress> address_;
     std::optional<HeldAddress> held_; // empty if this instance has no virtual address
     TimerEvent timer_;
-    int64_t ends_us_ = kForEver; // from this time on, the address is dropped even by the leader
+    int64_t inherited_until_us_ = 0; // until then, the former program's address waits for a new mandate
+    int64_t ends_us_ = kForEver;     // from this time on, the address is dropped even by the leader
 
     TrustedServers trusted_;
 

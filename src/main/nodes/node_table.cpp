@@ -545,7 +545,10 @@ void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::n
 }
 
 void NodeTable::choose_primary(std::span<const ClusterNode> all) {
-    const bool may_choose = first_check_over_ || named_primary() >= 0 || configured_node_count() == 1;
+    const bool is_trusted =
+        trusts_last_primary_ && lineage_.last_primary >= 0 &&
+        judge_primary(all, lineage_, lineage_.last_primary, primary_ >= 0).verdict == Judgement::valid;
+    const bool may_choose = first_check_over_ || named_primary() >= 0 || configured_node_count() == 1 || is_trusted;
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
     if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         // A server that is promoted by hand beside the successor gets the same timeline number, with other WAL.

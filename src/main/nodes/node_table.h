@@ -104,6 +104,8 @@ class NodeTable {
     // health_check_timeout, because retries and a server's startup can take much longer.
     void limit_first_check();
     bool first_check_over() const { return first_check_over_; }
+    // After an upgrade, the last primary was in use a moment ago. So it is chosen without waiting for the other nodes.
+    void trust_last_primary() { trusts_last_primary_ = true; }
 
     // -- From operations.
     // Called before a failover or switchover promotes the node. Its new timeline is then accepted, and the WAL that it
@@ -344,6 +346,7 @@ class NodeTable {
     std::chrono::milliseconds max_probation_{0};
     bool auto_failback_ = true;
     bool first_check_over_ = false;
+    bool trusts_last_primary_ = false;
     std::chrono::nanoseconds first_check_deadline_{0}; // 0 = not set yet
     std::chrono::milliseconds longest_check_{0};       // the nodes' highest health_check_timeout
     bool is_outdated_ = false; // a snapshot has changed, and the next update_status() must publish it

@@ -158,6 +158,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool runs_recovery() const override { return running() && operation_.kind == OperationKind::recovery; }
     // Returns the index of the current primary, or of the last one if there is none now; -1 = none.
     int former_primary() const { return former_primary_; }
+    // After an upgrade: the node was the primary a moment ago, so its failover does not wait for startup_grace.
+    void set_former_primary(int index) { former_primary_ = index; }
     std::string missing_settings(OperationKind kind, bool force) const override;
     bool moves_primary() const override { return running() && is_promotion(operation_.kind); }
 

@@ -43,10 +43,10 @@ void close_others(std::vector<int> keep) {
     std::ranges::sort(keep);
     int from = STDERR_FILENO + 1;
     for (const int fd : keep) {
-        if (fd >= from) {
+        if (fd > from) {
             close_descriptors(from, fd - 1);
-            from = fd + 1;
         }
+        from = std::max(from, fd + 1);
     }
     close_descriptors(from);
 }
@@ -72,7 +72,9 @@ std::string title_of(const ChildSpec &spec) {
     prctl(PR_SET_PDEATHSIG, SIGCONT);
     log_set_role(spec.role, spec.number);
     close_others(spec.keep);
-    drop_file_capabilities();
+    if (!spec.keeps_file_capabilities) {
+        drop_file_capabilities();
+    }
     if (!spec.keeps_network_capabilities) {
         drop_network_capabilities();
     }

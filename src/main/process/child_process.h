@@ -30,7 +30,8 @@ struct ChildSpec {
     std::function<int()> body; // runs in the child; returns the exit code
     std::span<const LeftoverFile> leftover_files; // the child removes these files if the supervisor was killed
     bool keeps_network_capabilities = false;      // see common/privileges.h
-    ChildWatch *watch = nullptr;                  // kills the child if its heartbeat stops; null = not watched
+    bool keeps_file_capabilities = false;
+    ChildWatch *watch = nullptr; // kills the child if its heartbeat stops; null = not watched
 };
 
 // Forks a child. The child ignores the signals that a terminal or service manager sends to all processes, because its

@@ -239,7 +239,10 @@ void ProcessTitle::set(const std::string &name) {
 
 // ---- Lock files ----
 
-Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
+Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode, UniqueFd kept) {
+    if (kept) {
+        return LockFile(path, std::move(kept), true);
+    }
     constexpr int kAttempts = 100;
     for (int attempt = 0; attempt < kAttempts; attempt++) {
         UniqueFd fd(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, mode));

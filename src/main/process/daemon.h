@@ -69,7 +69,8 @@ class ProcessTitle {
 class LockFile {
   public:
     // Fails if another process holds the lock (the message names its process id), or if the file cannot be created.
-    static Result<LockFile> acquire(const std::string &path, mode_t mode);
+    // `kept` is the open file, if this process has had the lock since before an upgrade.
+    static Result<LockFile> acquire(const std::string &path, mode_t mode, UniqueFd kept = {});
 
     LockFile(LockFile &&other) noexcept = default;
     LockFile &operator=(LockFile &&) = delete;
@@ -81,6 +82,7 @@ class LockFile {
     // Replaces the content. The text must begin with the process id.
     Status write(std::string_view text);
     const std::string &path() const { return path_; }
+    int descriptor() const { return fd_.get(); }
 
   private:
     LockFile(std::string path, UniqueFd fd, bool ours)

@@ -66,6 +66,10 @@ void stop_listening(int listener, std::vector<UniqueFd> &clients) {
     accept_waiting_clients(listener, clients);
 }
 
+std::string tcp_key(uint16_t port, const std::string &address, bool reuse_port) {
+    return fmt::format("tcp {} {}{}", port, address, reuse_port ? " shared" : "");
+}
+
 } // namespace
 
 bool may_skip_socket_directory(const Config &config, const std::string &directory) {
@@ -73,14 +77,17 @@ bool may_skip_socket_directory(const Config &config, const std::string &director
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
 }
 
-Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time) {
+Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time, KeptDescriptors *kept) {
     const auto deadline = monotonic_now() + retry_time;
-    Listeners listeners;
+    Listeners listeners(kept);
     if (config.pgbouncer_process) {
         listeners.passed_ = take_passed_sockets();
     }
     if (config.is_witness() || !listeners.passed_.empty()) {
         return listeners;
+    }
+    for (const std::string &address : config.listen_addresses) { // before a new address displaces the others
+        listeners.take_kept(tcp_key(config.port, address, config.so_reuseport));
     }
     for (const std::string &address : config.listen_addresses) {
         const bool free_bind = config.use_watchdog && address == config.delegate_ip; // only the leader has it
@@ -107,8 +114,9 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     return listeners;
 }
 
-Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds retry_time) {
-    Listeners listeners;
+Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds retry_time,
+                                           KeptDescriptors *kept) {
+    Listeners listeners(kept);
     if (config.enable_rest_api) {
         const auto deadline = monotonic_now() + retry_time;
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
@@ -125,8 +133,9 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
     return listeners;
 }
 
-Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds retry_time) {
-    Listeners listeners;
+Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds retry_time,
+                                           KeptDescriptors *kept) {
+    Listeners listeners(kept);
     const PeerConfig *self = config.use_watchdog ? config.own_peer() : nullptr;
     if (self != nullptr) {
         const std::string address = is_own_address(self->hostname) ? self->hostname : "*";
@@ -137,8 +146,27 @@ Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::mi
     return listeners;
 }
 
+// Returns true if this object has the sockets with that key.
+bool Listeners::take_kept(const std::string &key) {
+    if (kept_ != nullptr) {
+        for (auto &[fd, name] : kept_->take(key)) {
+            sockets_.push_back({std::move(fd), name, key});
+        }
+    }
+    return std::ranges::count(sockets_, key, &Socket::key) > 0;
+}
+
 Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
                            BindOptions options) {
+    const std::string key = tcp_key(port, address, options.reuse_port);
+    if (take_kept(key)) {
+        return Ok{};
+    }
+    if (kept_ != nullptr) { // "*" cannot be bound beside another address with that port
+        for (const UniqueFd &former : kept_->release(fmt::format("tcp {} ", port))) {
+            stop_listening(former.get(), displaced_);
+        }
+    }
     std::vector<std::string> have;
     for (const Socket &socket : sockets_) {
         have.push_back(socket.name);
@@ -148,7 +176,9 @@ Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chron
     if (!opened) {
         return opened.error();
     }
-    std::ranges::move(*opened, std::back_inserter(sockets_));
+    for (TcpListener &listener : *opened) {
+        sockets_.push_back({std::move(listener.fd), listener.name, key});
+    }
     return Ok{};
 }
 
@@ -168,9 +198,22 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
         return open_abstract(path);
     }
     memcpy(address.sun_path, path.c_str(), path.size() + 1);
-    auto lock = LockFile::acquire(path + ".lock", 0600);
+    UniqueFd kept_lock = kept_ != nullptr ? kept_->take_lock(path + ".lock") : UniqueFd();
+    const bool is_kept = static_cast<bool>(kept_lock);
+    auto lock = LockFile::acquire(path + ".lock", 0600, std::move(kept_lock));
     if (!lock) {
         return listen_error(path, lock.error().message);
+    }
+    // Every account may connect to the REST API, which checks the connecting account itself.
+    const auto permit = [&] {
+        return sql ? set_permissions(path, config.unix_socket_group, config.unix_socket_permissions)
+                   : set_permissions(path, "", 0777);
+    };
+    UniqueFd kept = kept_ != nullptr ? kept_->take_one("unix " + path) : UniqueFd();
+    if (is_kept && kept && access(path.c_str(), F_OK) == 0) {
+        unix_sockets_.push_back({.lock = std::move(*lock), .file = OwnedFile(path)});
+        sockets_.push_back({std::move(kept), path, "unix " + path});
+        return permit();
     }
     while (is_alive(address)) {
         if (monotonic_now() >= deadline) {
@@ -192,22 +235,22 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
     }
     UnixSocket unix_socket{.lock = std::move(*lock), .file = OwnedFile(path)};
     // Setting the permissions after bind() is safe: no client can connect before listen().
-    // Every account may connect to the REST API, which checks the connecting account itself.
-    if (Status set = sql ? set_permissions(path, config.unix_socket_group, config.unix_socket_permissions)
-                         : set_permissions(path, "", 0777);
-        !set) {
+    if (Status set = permit(); !set) {
         return set;
     }
     if (listen(fd.get(), kBacklog) != 0) {
         return listen_error(path, strerror(errno));
     }
     unix_sockets_.push_back(std::move(unix_socket));
-    sockets_.push_back(Socket{.fd = std::move(fd), .name = path});
+    sockets_.push_back({std::move(fd), path, "unix " + path});
     return Ok{};
 }
 
 // A socket in Linux's abstract namespace has no file, so it needs neither a lock nor permissions.
 Status Listeners::open_abstract(const std::string &path) {
+    if (take_kept("unix " + path)) {
+        return Ok{};
+    }
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
     path.copy(address.sun_path + 1, path.size() - 1, 1);
@@ -217,7 +260,7 @@ Status Listeners::open_abstract(const std::string &path) {
         listen(fd.get(), kBacklog) != 0) {
         return listen_error(path, strerror(errno));
     }
-    sockets_.push_back(Socket{.fd = std::move(fd), .name = path});
+    sockets_.push_back({std::move(fd), path, "unix " + path});
     return Ok{};
 }
 
@@ -228,6 +271,15 @@ std::vector<int> Listeners::descriptors() const {
         result.push_back(socket.fd.get());
     }
     return result;
+}
+
+void Listeners::add_to(KeptDescriptors &kept) const {
+    for (const Socket &socket : sockets_) {
+        kept.add(socket.key, socket.name, socket.fd.get());
+    }
+    for (const UnixSocket &unix_socket : unix_sockets_) {
+        kept.add_lock(unix_socket.lock.path(), unix_socket.lock.descriptor());
+    }
 }
 
 std::string Listeners::description() const {

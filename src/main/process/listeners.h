@@ -10,6 +10,7 @@
 #include "common/unique_fd.h"
 #include "config/config.h"
 #include "main/process/daemon.h"
+#include "main/process/inheritance.h"
 
 #include <chrono>
 #include <string>
@@ -26,15 +27,21 @@ class Listeners {
     // Opens the listeners for SQL clients. Waits up to `retry_time` for a port or socket that is in use, because the
     // children of a killed predecessor may still be exiting. Fails if an address or a socket is unavailable, unless
     // may_skip_socket_directory() allows skipping its directory. Under the name pgbouncer, one address is enough,
-    // and sockets from systemd replace the configured ones.
-    static Result<Listeners> open(const Config &config, std::chrono::milliseconds retry_time);
+    // and sockets from systemd replace the configured ones. After an upgrade, the sockets in `kept` are used again.
+    static Result<Listeners> open(const Config &config, std::chrono::milliseconds retry_time,
+                                  KeptDescriptors *kept = nullptr);
     // Opens the REST API's listeners, if it is on. An unavailable Unix-domain socket is skipped with a warning.
-    static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds retry_time);
+    static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds retry_time,
+                                           KeptDescriptors *kept = nullptr);
     // Opens the listeners for other pgbalancers, if use_watchdog is on. Listens on hostnameN if that is an address of
     // this machine. Otherwise listens on all addresses, because a name may resolve differently here than on the peers.
-    static Result<Listeners> open_watchdog(const Config &config, std::chrono::milliseconds retry_time);
+    static Result<Listeners> open_watchdog(const Config &config, std::chrono::milliseconds retry_time,
+                                           KeptDescriptors *kept = nullptr);
 
     std::vector<int> descriptors() const;
+    void add_to(KeptDescriptors &kept) const;
+    // Returns the clients that were waiting at a kept socket which had to make room for another address.
+    std::vector<UniqueFd> take_displaced() { return std::move(displaced_); }
     // Lists the sockets for messages: "127.0.0.1:9999, [::1]:9999, /tmp/.s.PGSQL.9999".
     std::string description() const;
 
@@ -51,8 +58,14 @@ class Listeners {
         LockFile lock;
         OwnedFile file;
     };
-    using Socket = TcpListener; // also used for Unix-domain sockets, whose name is their path
+    struct Socket {
+        UniqueFd fd;
+        std::string name; // as in TcpListener, or the path of a Unix-domain socket
+        std::string key;  // see KeptDescriptors
+    };
 
+    explicit Listeners(KeptDescriptors *kept) : kept_(kept) {}
+    bool take_kept(const std::string &key);
     Status open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
                     BindOptions options = {});
     Status open_abstract(const std::string &path);
@@ -60,6 +73,8 @@ class Listeners {
     Status open_unix(const Config &config, Service service, const std::string &directory,
                      std::chrono::nanoseconds deadline);
 
+    KeptDescriptors *kept_; // may be null
+    std::vector<UniqueFd> displaced_;
     std::vector<UnixSocket> unix_sockets_;
     std::vector<Socket> sockets_;
     std::vector<UniqueFd> passed_; // from systemd, whose sockets must keep listening for the next process

@@ -5,6 +5,7 @@
 #include "common/log.h"
 #include "main/nodes/node_table.h"
 #include "main/process/child_process.h"
+#include "main/process/inheritance.h"
 #include "main/requests/request_handler.h"
 
 #include <unistd.h>
@@ -35,26 +36,37 @@ ControlSocket::~ControlSocket() {
     }
 }
 
-Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
+Result<ControlSocket> ControlSocket::open(const std::string &work_dir, KeptDescriptors &kept) {
     if (work_dir.empty()) {
         return ControlSocket("", UniqueFd());
     }
     const std::string path = path_in(work_dir);
-    if (connect_control_socket(work_dir)) {
+    Result<UniqueFd> fd = kept.take_one("control");
+    if (!*fd && connect_control_socket(work_dir)) {
         return make_error("work_dir \"{}\" is in use by another running pgbalancer", work_dir);
     }
-    auto fd = listen_private_socket(path, kMaxWaitingClients);
+    if (!*fd) {
+        fd = listen_private_socket(path, kMaxWaitingClients);
+    }
     if (!fd) {
         return fd.error();
     }
     ControlSocket sockets(path, std::move(*fd));
     sockets.api_path_ = api_socket_path(work_dir);
-    auto api_fd = listen_api_socket(sockets.api_path_);
+    Result<UniqueFd> api_fd = kept.take_one("api");
+    if (!*api_fd) {
+        api_fd = listen_api_socket(sockets.api_path_);
+    }
     if (!api_fd) {
         return api_fd.error();
     }
     sockets.api_fd_ = std::move(*api_fd);
     return sockets;
+}
+
+void ControlSocket::add_to(KeptDescriptors &kept) const {
+    kept.add("control", path_, fd());
+    kept.add("api", api_path_, api_fd());
 }
 
 Result<UniqueFd> connect_control_socket(const std::string &work_dir) {

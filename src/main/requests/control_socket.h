@@ -15,6 +15,7 @@
 
 namespace pgbalancer {
 
+class KeptDescriptors;
 class NodeTable;
 class RequestHandler;
 
@@ -24,7 +25,8 @@ class ControlSocket {
   public:
     static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.control"; }
     // Fails when another service uses this directory. Without a directory there are no sockets (-1).
-    static Result<ControlSocket> open(const std::string &work_dir);
+    static Result<ControlSocket> open(const std::string &work_dir, KeptDescriptors &kept);
+    void add_to(KeptDescriptors &kept) const;
 
     ControlSocket(ControlSocket &&other) noexcept;
     ControlSocket &operator=(ControlSocket &&) = delete;

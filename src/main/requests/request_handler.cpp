@@ -151,6 +151,11 @@ void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Re
         show(request, from);
         return;
     }
+    if (is_about_upgrade(request.kind)) {
+        const auto [code, message] = service_.on_upgrade_request(request);
+        answer(from, request.tag, {.code = code, .message = message});
+        return;
+    }
     if (is_for_leader(request.kind)) {
         watchdog_->leader_requests().ask(request, text, from);
         return;
@@ -480,6 +485,9 @@ void RequestHandler::on_reloaded(const ReloadProblems &gaps) {
     for (const std::string &name : gaps.pending) {
         outcome.message +=
             (&name == gaps.pending.data() ? ", except for parameters that need a restart: " : ", ") + name;
+    }
+    if (!gaps.pending.empty() && gaps.can_renew) {
+        outcome.message += "; \"pgbalancer upgrade --renew\" applies them without disconnecting clients";
     }
     for (const Waiting &waiting : done) {
         conclude(*waiting.requester, waiting.tag, outcome, waiting.configures);

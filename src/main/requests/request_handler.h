@@ -83,6 +83,10 @@ class RequestHandler {
         virtual void suspect(int /*node*/) {}
         // Says what stopping this node's server would cause; empty if there is nothing to say.
         virtual std::string stop_warnings(int /*node*/) const { return {}; }
+        // Takes a request with is_about_upgrade(). Returns the code and the message of the answer.
+        virtual std::pair<AnswerCode, std::string> on_upgrade_request(const RequestBody &) {
+            return {AnswerCode::invalid, {}};
+        }
 
       protected:
         ~Service() = default;
@@ -110,11 +114,12 @@ class RequestHandler {
         std::string unusable; // a configured file that cannot be used, and why
         std::string missing;  // something configured that a process could not get, such as a port or a login
         std::vector<std::string> pending; // parameters that need a restart
+        bool can_renew = false;           // an upgrade can apply all of these
     };
     void on_reloaded(const ReloadProblems &gaps);
 
     // -- With other pgbalancers. `watchdog` must outlive this object. Requests that concern all pgbalancers go to the
-    // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.
+    // leader, and are answered after agreement. stop, reload, reconnect and upgrade affect only this one.
     void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
     // Answers the requests whose agreement has been decided or has timed out. Call it when WatchdogClient::status_of()
     // changes.

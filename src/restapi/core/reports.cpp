@@ -46,6 +46,7 @@ PoolReport read_pool(const SharedState &shared) {
         pool.waiting += held_clients_of(shared, row);
     }
     pool.clients = shared.clients_total();
+    pool.relayed_clients = sum_of(shared, &WorkerCountersShm::relayed_clients);
     pool.hits = sum_of(shared, &WorkerCountersShm::reuses);
     pool.misses = sum_of(shared, &WorkerCountersShm::openings);
     const int64_t now = monotonic_now_us();

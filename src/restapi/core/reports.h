@@ -29,6 +29,7 @@ struct PoolReport {
     uint64_t open = 0; // includes the active connections
     uint64_t waiting = 0;
     uint64_t clients = 0;
+    uint64_t relayed_clients = 0;
     uint64_t hits = 0;           // times that a client reused an open server connection
     uint64_t misses = 0;         // server connections that had to be opened
     int64_t longest_wait_us = 0; // among the clients that are waiting now

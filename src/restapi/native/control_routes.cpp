@@ -1,5 +1,5 @@
-// control_routes.cpp: shows and controls pgbalancer itself: its state (pause, maintenance, shutdown), its pool of
-// server connections, and its configuration.
+// control_routes.cpp: shows and controls pgbalancer itself: its state (pause, maintenance, upgrade, shutdown), its
+// pool of server connections, and its configuration.
 #include "common/text.h"
 #include "config/config_loader.h"
 #include "ipc/control_channel.h"
@@ -84,6 +84,33 @@ Reply post_stop(ApiServer &api, ApiCall &call) {
         }
     }
     return error_response(400, "invalid_value", "mode must be smart, fast or immediate");
+}
+
+// The upgrade replaces this process too, so the response cannot wait for the outcome.
+Reply post_upgrade(ApiServer &api, ApiCall &call) {
+    constexpr int kTimeout = 60;
+    BodyFields body(call.request);
+    RequestBody request = request_for(body.flag("renew") ? RequestKind::renew : RequestKind::upgrade);
+    request.asks_first = body.flag("check");
+    request.force = body.flag("force");
+    request.seconds = static_cast<uint32_t>(body.integer("timeout_seconds", 0, 7 * 24 * 3600).value_or(kTimeout));
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    call.detail = fmt::format("{}{}{}", request.kind == RequestKind::renew ? "renew" : "installed program",
+                              request.asks_first ? ", check" : "", request.force ? ", force" : "");
+    return api.requests().send(call, request, done_reply);
+}
+
+Reply get_upgrade(ApiServer &api, ApiCall &call) {
+    return api.requests().send_unchecked(
+        call, request_for(RequestKind::show_upgrade), [](ApiCall &, const AnswerBody &answer) {
+            const char *state = answer.code == AnswerCode::begun     ? "running"
+                                : answer.code == AnswerCode::done    ? "succeeded"
+                                : answer.code == AnswerCode::unknown ? "none"
+                                                                     : "failed";
+            return json_response(Json::object({{"state", state}, {"message", valid_utf8(message_of(answer))}}));
+        });
 }
 
 // ---- pool/*, which lists and replaces server connections ----
@@ -356,6 +383,8 @@ RouteTable control_routes() {
         {get, "/api/v1/control/maintenance", Access::viewer, get_maintenance, "Shows whether maintenance mode is on", "Maintenance"},
         {post, "/api/v1/control/maintenance", Access::operate, post_maintenance, "Turns maintenance mode on or off; on disables automatic failover", "Done", "MaintenanceChange", "503 504"},
         {post, "/api/v1/control/stop", Access::admin, post_stop, "Shuts pgbalancer down", "Done", "Stop", "503 504"},
+        {post, "/api/v1/control/upgrade", Access::admin, post_upgrade, "Begins to replace the running program with the installed one; clients stay connected", "Done", "UpgradeRequest", "409 503 504"},
+        {get, "/api/v1/control/upgrade", Access::admin, get_upgrade, "Shows the progress or the outcome of the last upgrade", "Upgrade", {}, "503 504"},
         {get, "/api/v1/pool/processes", Access::viewer, get_pool_processes, "Lists the workers and their server connections", "PoolProcesses"},
         {get, "/api/v1/pool/stats", Access::viewer, get_pool_stats, "Shows the usage of server connections", "PoolStats"},
         {get, "/api/v1/pool/list", Access::viewer, get_pool_list, "Lists the pools, the fullest first", "Pools"},

@@ -356,6 +356,7 @@ Reply get_status(ApiServer &api, ApiCall &) {
                                 {"open_connections", pool.open},
                                 {"utilization_percent", pool.utilization_percent()},
                                 {"waiting_clients", pool.waiting},
+                                {"relayed_clients", pool.relayed_clients},
                                 {"paused", (shared.hold() & kHoldPause) != 0},
                                 {"fullest", fullest_pool_json(shared, api.config())}})},
          {"maintenance", shared.in_maintenance()},

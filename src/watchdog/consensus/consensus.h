@@ -73,6 +73,10 @@ class Consensus {
     // (leader_mandate.h): a promise to a leader must hold regardless of the engine's timers and terms.
     virtual void abstain(int64_t until_us) = 0;
 
+    // Acts as if this member had led `term`, and had asked itself to be the successor. Call it right after start(), and
+    // only if an earlier process of this member has led that term. Does nothing if a later term is known.
+    virtual void succeed_itself(uint64_t term) = 0;
+
     // -- Requests for the leader. Other members refuse them.
     virtual void propose(std::string_view command, Done done) = 0;
     // If the outcome is `committed`, this member was the leader at the time of the call and has all earlier commands;

@@ -558,6 +558,8 @@ int RaftIoGuard::load(raft_io *io, raft_term *term, raft_id *vote, raft_snapshot
     const std::span loaded = status == 0 ? std::span(*entries, *count) : std::span<raft_entry>();
     for (size_t i = 0; i < loaded.size(); i++) {
         guard.last_command_ = loaded[i].type == RAFT_COMMAND ? *first + i : guard.last_command_;
+        guard.loaded_.last_log_index = *first + i;
+        guard.loaded_.last_log_term = loaded[i].term;
     }
     const auto latest = std::ranges::find(loaded.rbegin(), loaded.rend(), RAFT_CHANGE, &raft_entry::type);
     if (latest == loaded.rend()) {
@@ -604,6 +606,42 @@ void RaftIoGuard::on_tick(raft_io *io) {
     if (engine_of(io)->state == RAFT_LEADER || !guard.abstains(io)) {
         guard.tick_(io);
     }
+    guard.ask_for_votes_again(io);
+}
+
+void RaftIoGuard::ask_for_votes_again(raft_io *io) {
+    const struct raft *engine = engine_of(io);
+    if (engine->state != RAFT_CANDIDATE || !is_transfer_term(engine->current_term) || request_.term != transfer_term_) {
+        return;
+    }
+    for (const raft_server &server : std::span(engine->configuration.servers, engine->configuration.n)) {
+        if (server.id == engine->id || server.role != RAFT_VOTER) {
+            continue;
+        }
+        const raft_message message{.type = RAFT_REQUEST_VOTE,
+                                   .server_id = server.id,
+                                   .server_address = server.address,
+                                   .request_vote = request_};
+        auto *request = new raft_io_send{};
+        if (send(io, request, &message, [](raft_io_send *sent, int) noexcept { delete sent; }) != 0) {
+            delete request;
+        }
+    }
+}
+
+// C-Raft takes the order only from the member that it believes to be the leader.
+void RaftIoGuard::succeed_itself(struct raft &raft, raft_term term) {
+    if (raft.state != RAFT_FOLLOWER || raft.follower_state.current_leader.id != 0 || raft.current_term != term) {
+        return;
+    }
+    raft_message order{
+        .type = RAFT_TIMEOUT_NOW, .server_id = raft.id, .server_address = raft.address, .timeout_now = loaded_};
+    order.timeout_now.term = term;
+    raft.follower_state.current_leader.id = raft.id;
+    on_message(raft.io, &order);
+    if (raft.state == RAFT_FOLLOWER) {
+        raft.follower_state.current_leader.id = 0;
+    }
 }
 
 void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
@@ -641,7 +679,7 @@ void RaftIoGuard::note_append(raft_index committed_here, raft_index committed_at
 // ---- Outgoing messages and disk writes ----
 
 int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *message, raft_io_send_cb done) {
-    const RaftIoGuard &guard = of(io);
+    RaftIoGuard &guard = of(io);
     if (!guard.failure_.empty()) {
         done(request, RAFT_IOERR);
         return 0;
@@ -652,6 +690,7 @@ int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *me
         right.append_entries.n_entries = count_before_change(message->append_entries);
     } else if (message->type == RAFT_REQUEST_VOTE) {
         right.request_vote.disrupt_leader &= guard.is_transfer_term(message->request_vote.term);
+        guard.request_ = right.request_vote;
     } else if (message->type == RAFT_REQUEST_VOTE_RESULT && !message->request_vote_result.vote_granted) {
         right.request_vote_result.term = std::max(message->request_vote_result.term, engine_of(io)->current_term);
     }

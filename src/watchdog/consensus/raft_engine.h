@@ -63,6 +63,7 @@ namespace pgbalancer {
 // - C-Raft knows no promises not to vote (Consensus::abstain). While a promise holds, the guard hides clock ticks and
 //   election messages. A successor that the leader asked for may still stand and get votes, but only once: C-Raft would
 //   keep demanding leadership, also from later leaders.
+// - The first message to a member that has restarted is lost. So such a successor asks for votes again at each tick.
 
 class RaftIoGuard {
   public:
@@ -76,6 +77,8 @@ class RaftIoGuard {
     // make that durable. (raft_recover() would add a log entry for which the others may have a different entry in the
     // same term.)
     void continue_alone() { continues_alone_ = true; }
+
+    void succeed_itself(struct raft &raft, raft_term term);
 
     raft_index last_command_at_start() const { return last_command_; }
     uint64_t useless_appends() const { return useless_appends_; }
@@ -99,6 +102,7 @@ class RaftIoGuard {
     static int set_vote(raft_io *io, raft_id member);
     static int truncate(raft_io *io, raft_index index);
 
+    void ask_for_votes_again(raft_io *io);
     void note_append(raft_index committed_here, raft_index committed_at_leader);
     bool abstains(const raft_io *io) const;
     bool is_transfer_term(raft_term term) const { return term == transfer_term_; }
@@ -106,6 +110,8 @@ class RaftIoGuard {
 
     raft_io plain_{};
     raft_index last_command_ = 0;
+    raft_timeout_now loaded_{};    // has the index and the term of the last entry at the start
+    raft_request_vote request_{};  // the last one that was sent
     uint64_t useless_appends_ = 0; // in a row
     raft_index max_commit_index_ = 0;
     raft_io_tick_cb tick_ = nullptr;
@@ -154,6 +160,7 @@ class RaftEngine final : public Consensus {
     uint64_t last_command_at_start() const override { return guard_.last_command_at_start(); }
     uint64_t useless_appends() const override { return guard_.useless_appends(); }
     void abstain(int64_t until_us) override;
+    void succeed_itself(uint64_t term) override { guard_.succeed_itself(raft_, term); }
 
     void propose(std::string_view command, Done done) override;
     void confirm(Done done) override;

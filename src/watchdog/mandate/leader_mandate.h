@@ -12,6 +12,10 @@
 // ends. A new process waits until all promises that its predecessor may have made have ended. A leader that hands over
 // leadership gives up its mandate first.
 //
+// Upgrading. Before an upgrade replaces the leader's process, the peers promise for kUpgradeAbsenceUs. The mandate does
+// not get longer, and ends with that process. The next process is the successor that the leader asks for: it stands in
+// the following term, and the peers vote although they are bound.
+//
 // Writing. Two peers must never write to different primaries. A node is promoted only by a leader that has led without
 // a gap since `led_since_us`, and only when each peer either complies with the previously agreed hold on writes or can
 // no longer write. A peer may write until kWriteMandateUs after
@@ -73,6 +77,7 @@ struct Progress {
 inline constexpr int64_t kWriteMandateUs = 2'000'000;
 inline constexpr int64_t kWriteEndUs = 2'300'000;
 inline constexpr int64_t kAddressEndUs = 2'700'000;
+inline constexpr int64_t kUpgradeAbsenceUs = 2'500'000;
 
 // Returns the duration of a peer's promise to a leader.
 constexpr int64_t promise_length_us(int64_t election_timeout_us) { return election_timeout_us / 5 * 4; }

@@ -23,6 +23,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("leads", heartbeat.leads);
     each("term", heartbeat.term);
     each("leader", heartbeat.leader);
+    each("upgrades", heartbeat.upgrades);
     each("promise", heartbeat.promise_us);
     each("released", heartbeat.released_us);
     each("free", heartbeat.free_us);

@@ -44,6 +44,7 @@ struct PeerHeartbeat {
     bool leads = false;
     uint64_t term = 0;
     uint64_t leader = 0;     // identity; 0 = none
+    bool upgrades = false;   // from a leader: it asks for promises of kUpgradeAbsenceUs
     int64_t promise_us = 0;  // to a leader: how long the sender abstains after the echoed heartbeat arrived
     int64_t released_us = 0; // time since the sender's last promise to another leader ended; negative if it still holds
     int64_t free_us = -1;    // how long the sender has been bound by no promise; negative if it is bound

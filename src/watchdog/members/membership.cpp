@@ -279,7 +279,7 @@ void PeerJoin::resume(int64_t now_us) {
     // The previous process may have promised a leader not to vote, and such promises are not saved.
     const bool awaits_peers = awaits_peers_ && !record_.continues_alone && now_us - started_us_ < kReconnectUs &&
                               (peers.configured() & ~peers.alive(now_us)) != 0;
-    if (now_us < unbound_from_us_ || awaits_peers) {
+    if ((now_us < unbound_from_us_ && (!upgraded_in_term_ || record_.continues_alone)) || awaits_peers) {
         obstacle_ = "this pgbalancer has just started";
         return;
     }
@@ -296,6 +296,12 @@ void PeerJoin::resume(int64_t now_us) {
         return;
     }
     begin(record_, false, now_us);
+    if (upgraded_in_term_ && engine_ && !has_failed()) {
+        engine_->abstain(unbound_from_us_);
+        if (*upgraded_in_term_ != 0) {
+            engine_->succeed_itself(*upgraded_in_term_);
+        }
+    }
 }
 
 void PeerJoin::begin(MemberRecord record, bool founds, int64_t now_us) {

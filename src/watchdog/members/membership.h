@@ -181,6 +181,8 @@ class PeerJoin {
 
     // Delays the engine's start until the running peers have had time to connect.
     void await_peers() { awaits_peers_ = true; }
+    // After an upgrade, the engine starts at once, and abstains instead. `led_term` is 0 unless the former program led.
+    void follow_upgrade(uint64_t led_term) { upgraded_in_term_ = led_term; }
     void turn(int64_t now_us);
 
     Consensus *engine() const { return engine_.get(); } // null until the engine has been opened
@@ -223,6 +225,7 @@ class PeerJoin {
     bool has_joined_;             // see Environment::save_joined()
     bool awaits_missing_ = false; // only `has_joined_` keeps this pgbalancer from choosing a founder
     bool awaits_peers_ = false;
+    std::optional<uint64_t> upgraded_in_term_;
     int rival_ = -1;
     std::string rival_cluster_;
     int64_t started_us_;

@@ -100,6 +100,11 @@ class ModelEngine final : public Consensus {
     uint64_t last_command_at_start() const override { return last_command_; }
     uint64_t useless_appends() const override { return useless_; }
     void abstain(int64_t until_us) override { abstains_until_us_ = std::max(abstains_until_us_, until_us); }
+    void succeed_itself(uint64_t term) override {
+        if (role_ == Role::follower && leader_ == 0) {
+            on_message({.kind = ModelMessage::Kind::stand_now, .from = self_, .term = term});
+        }
+    }
 
     void propose(std::string_view command, Done done) override {
         submit({.term = 0, .kind = ModelEntry::Kind::command, .command = std::string(command), .members = {}},

@@ -189,7 +189,7 @@ def test_a_negative_value_is_no_option(do):
 
 
 def test_what_waits_for_a_restart(do):
-    set_ = do("config", "set", "max_pool", 7)
+    set_ = do("config", "set", "max_pool", 300)
     assert set_.code == DONE and "max_pool takes effect after a restart" in set_.text + set_.err
     assert do("config", "get", "max_pool").text.splitlines()[-1] == "8"
     assert do("config", "set", "--reset", "max_pool").code == DONE

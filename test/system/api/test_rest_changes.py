@@ -192,12 +192,12 @@ def test_configuration(rest, balancer):
 
     assert parameter("query_wait_timeout")["source"] == "default"
     assert parameter("port")["source"].startswith(f"{balancer.conf_path}:")
-    changed = rest.request("PATCH", "/api/v1/config", {"query_wait_timeout": "7s", "max_pool": 7})
+    changed = rest.request("PATCH", "/api/v1/config", {"query_wait_timeout": "7s", "max_pool": 300})
     assert changed.status == 200, changed.text
     assert changed.json["pending_restart"] == ["max_pool"]
-    assert changed.json["message"].endswith(" need a restart: max_pool")
+    assert " need a restart: max_pool; " in changed.json["message"]
     waiting = parameter("max_pool")
-    assert (waiting["value"], waiting["pending_value"], waiting["pending_restart"]) == ("8", "7", True)
+    assert (waiting["value"], waiting["pending_value"], waiting["pending_restart"]) == ("8", "300", True)
     assert (parameter("query_wait_timeout")["value"], parameter("query_wait_timeout")["source"]) == ("7s", "API")
     for wrong, word in [
         ({"query_wait_timeout": "soon"}, "query_wait_timeout"),
@@ -211,7 +211,7 @@ def test_configuration(rest, balancer):
     balancer.stop()
     balancer.start()
     assert parameter("query_wait_timeout")["value"] == "7s", "a restart remembers it"
-    assert (parameter("max_pool")["value"], parameter("max_pool")["pending_restart"]) == ("7", False)
+    assert (parameter("max_pool")["value"], parameter("max_pool")["pending_restart"]) == ("300", False)
     assert rest.request("PATCH", "/api/v1/config", {"query_wait_timeout": None}).status == 200
     assert parameter("query_wait_timeout")["value"] == parameter("query_wait_timeout")["default"]
 

@@ -47,10 +47,10 @@ def test_events_come_as_they_happen_and_are_not_lost(make_balancer):
     # Who comes back says what he has seen last.
     again = Listener(rest, **{"Last-Event-ID": event["id"]})
     assert again.next()["event"] == "reloaded"
-    balancer.write_conf(query_wait_timeout="17s", max_pool=7, health_check_password="another")
+    balancer.write_conf(query_wait_timeout="17s", max_pool=300, health_check_password="another")
     balancer.reload()
     told = again.next()["data"]["reason"]
-    assert "query_wait_timeout 2min -> 17s" in told and "max_pool 8 -> 7 (needs a restart)" in told
+    assert "query_wait_timeout 2min -> 17s" in told and "max_pool 8 -> 300 (needs a restart)" in told
     assert "health_check_password changed" in told and "another" not in told
     again.close()
     assert rest.get("/api/v1/events", headers={"Last-Event-ID": "x"}).status == 400

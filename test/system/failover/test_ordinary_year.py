@@ -107,6 +107,11 @@ def work_by_the_manual(year: Year, site: Site) -> None:
         assert len(start_times(site) - before) == restarts, heading
 
 
+def update_pgbalancer(year: Year, site: Site) -> None:
+    with year.event("Update of pgbalancer"):
+        site.request(f"pgbalancer -f {site.installation.conf} upgrade")
+
+
 def rotate_passwords(year: Year, site: Site) -> None:
     """Open sessions work meanwhile. No client logs in, because no password is right both before and after the change."""
     with year.event("Password rotation"), held_back(site.application.visitors):
@@ -169,7 +174,7 @@ def test_a_year_of_routine_work_needs_no_rescue(site):
         application.await_work()
         try:
             # Failovers follow the upgrade and the move, to show that these leave a cluster that can still fail over.
-            for work in work_by_the_manual, rotate_passwords, upgrade, work_carelessly, move, crash:
+            for work in work_by_the_manual, update_pgbalancer, rotate_passwords, upgrade, work_carelessly, move, crash:
                 work(year, site)
         finally:
             year.print_table()

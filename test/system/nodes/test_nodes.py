@@ -151,7 +151,7 @@ def parameter(balancer, name: str) -> str:
 def test_parameters_changed_by_request(balancer):
     ctl(balancer, "set", "client_idle_limit=55s", "health_check_period=700ms")
     assert parameter(balancer, "client_idle_limit") == "55s"
-    assert ctl(balancer, "set", "max_pool=3", "port=1").endswith(" except for parameters that need a restart: port, max_pool\n")
+    assert " except for parameters that need a restart: port, max_pool; " in ctl(balancer, "set", "max_pool=300", "port=1")
     assert ctl(balancer, "reset", "max_pool", "port") == "the configuration is in effect in every process\n"
     assert "no_such" in ctl(balancer, "set", "no_such=1", code=1)
     assert "client_idle_limit" in ctl(balancer, "set", "client_idle_limit=soon", code=1)

@@ -61,7 +61,7 @@ def test_pgbouncer_pools_decides_whether_a_long_wait_ends_the_session(start, is_
     assert (error.fields["S"], error.fields["C"]) == (("FATAL", "08P01") if is_on else ("ERROR", "53300"))
 
 
-def test_pgbouncer_pools_decides_whether_a_reload_changes_max_client_conn(start, is_on):
+def test_a_reload_changes_max_client_conn_with_and_without_pgbouncer_pools(start, is_on):
     pooler = start("pgbouncer_pools", max_client_conn=50)
     if is_on:
         pooler.write_conf(max_client_conn=5000)
@@ -70,7 +70,7 @@ def test_pgbouncer_pools_decides_whether_a_reload_changes_max_client_conn(start,
     pooler.signal(signal.SIGHUP)
     await_condition(lambda: "configuration reloaded" in pooler.log_text())
     shown = {row[0]: row[1] for row in pooler.query("SHOW POOL_STATUS", dbname="postgres", user="postgres")}
-    assert shown["max_client_conn"] == ("5000" if is_on else "50")
+    assert shown["max_client_conn"] == "5000"
 
 
 def test_check_warns_of_pgbouncer_pools_without_a_database(make_balancer):

@@ -191,8 +191,7 @@ def test_a_reload_raises_max_pool_within_its_room(make_balancer, dbname):
         waiter.send(fe.query("BEGIN; SELECT 2"))
         assert "restart" not in balancer.command("ctl", "set", "max_pool=257").stdout
         assert [message.values for message in waiter.receive_ready() if message.kind == b"D"] == [[b"2"]]
-        for value in 258, 2:
-            assert "need a restart: max_pool" in balancer.command("ctl", "set", f"max_pool={value}").stdout
+        assert "need a restart: max_pool" in balancer.command("ctl", "set", "max_pool=258").stdout
     [worker] = balancer.worker_pids()
     os.kill(worker, signal.SIGKILL)
     await_condition(lambda: balancer.worker_pids() not in ([], [worker]))

@@ -492,12 +492,15 @@ def test_what_an_option_asks_for_is_written_at_any_level(balancer, dbname):
 def test_reload_says_what_changes(make_balancer):
     balancer = make_balancer()
     workers = balancer.worker_pids()
-    balancer.write_conf(query_wait_timeout="7s", max_pool=3)
+    balancer.write_conf(query_wait_timeout="7s", max_pool=300)
     done = balancer.command("reload")
-    assert (done.returncode, done.stdout) == (0, "the configuration is in effect in every process, except for parameters that need a restart: max_pool\n")
+    assert done.returncode == 0 and done.stdout == (
+        "the configuration is in effect in every process, except for parameters that need a restart: max_pool; "
+        '"pgbalancer upgrade --renew" applies them without disconnecting clients\n'
+    )
     log = balancer.log_text()
     assert re.search(r'query_wait_timeout changes from "2min" to "7s"$', log, re.MULTILINE)
-    assert re.search(r"max_pool changes from \"8\" to \"3\" only after a restart", log)
+    assert re.search(r"max_pool changes from \"8\" to \"300\" only after a restart", log)
     assert balancer.worker_pids() == workers
     assert answers(balancer)
 

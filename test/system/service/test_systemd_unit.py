@@ -57,6 +57,7 @@ def test_pgbalancer_works_with_the_allowed_system_calls(unit, session_directory,
     balancer = make_balancer()
     assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
     assert balancer.command("reload").returncode == 0
+    assert balancer.command("upgrade", "--renew").returncode == 0
     balancer.command("ctl", "reconnect")
     assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
     assert sends in balancer.log_text()

@@ -179,6 +179,9 @@ std::string other_value(const Parameter &parameter) {
     if (parameter.name == "database_auth_query") {
         return "'SELECT $1'";
     }
+    if (parameter.name == "max_pool" || parameter.name == "max_client_conn") {
+        return "100"; // within the room that the start provides
+    }
     if (parameter.name == "backend_discovery") {
         return "'patroni:http://other'";
     }
@@ -216,6 +219,13 @@ TEST(each_parameter_is_compared_and_merged) {
         assert_int_equal(left, parameter.change.reloadable ? 0 : 1);
         assert_int_equal(taken, parameter.change.reloadable ? 1 : 0);
     }
+}
+
+TEST(a_limit_beyond_its_room_needs_a_restart) {
+    const Config running = load_conf("backend_hostname0 = db\n").config.value();
+    const Config next = load_conf("backend_hostname0 = db\nmax_pool = 289\nmax_client_conn = 20001\n").config.value();
+    assert_int_equal(std::ranges::count(changed_parameters(running, next), false, &ParameterChange::reloadable), 2);
+    assert_true(changed_parameters(running, config_after_reload(running, next)).empty());
 }
 
 TEST(a_packed_configuration_is_read_whole_or_not_at_all) {
