@@ -173,10 +173,10 @@ def test_config(do):
 
 def test_config_get_names_the_value_that_waits_for_a_restart(bctl):
     former = bctl("config", "get", "max_pool").out
-    assert bctl("config", "set", "max_pool", 1).code == DONE
+    assert bctl("config", "set", "max_pool", 300).code == DONE
     waiting = bctl("config", "get", "max_pool")
     assert bctl("config", "set", "--reset", "max_pool").code == DONE
-    assert (waiting.out, waiting.err) == (former, 'layer: override (API) sets "1", which takes effect after a restart\n')
+    assert (waiting.out, waiting.err) == (former, 'layer: override (API) sets "300", which takes effect after a restart\n')
 
 
 def test_config_get_ignores_the_case_of_a_name(do):

@@ -136,6 +136,7 @@ def test_every_command_works_in_both_tools(tool, guard, moving, tmp_path):
     assert "switchover" in do("failovers") and "paused" not in do("failovers") and "paused" in do("events")
     assert ("paused" in do("history")) == (tool is Ctl)
 
+    assert "has taken over" in do("upgrade")
     do("apikey create", "script")
     assert "script" in do("apikey list")
     do("apikey revoke", "script")

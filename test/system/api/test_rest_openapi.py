@@ -17,6 +17,7 @@ from support.moving_cluster import ADMIN, end, recovery, restarting
 from support.openapi import CheckedClient, Description
 from support.ports import free_port
 from support.rest_client import RestClient, read_answer
+from support.upgrades import install
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -161,6 +162,7 @@ def test_200(description, moving, managed):
             else:
                 expect(rest, 200, "GET", path)
             done.add((method, template))
+    do("POST", "/control/upgrade", {"check": True})
     do("POST", "/control/stop", {"mode": "fast"})
     assert managed.wait(20) == 0
     assert description.giving(200) == done | AMONG_SEVERAL
@@ -277,10 +279,11 @@ def test_429(make_balancer, description):
 # --- What cannot be done ---
 
 
-def test_409(make_balancer, cluster, description):
+def test_409(make_balancer, cluster, description, tmp_path):
     """A primary alone with a node that does not answer, and nothing set that could be used."""
     server = cluster.primary
-    balancer = make_balancer(backends=[(server.host, server.port), (server.host, free_port())])
+    balancer = make_balancer(backends=[(server.host, server.port), (server.host, free_port())], program=install(tmp_path / "pgbalancer"))
+    balancer.program.unlink()
     rest = CheckedClient(balancer.rest_port, description)
     await_condition(lambda: rest.get(API + "/nodes/1").json["health_check_failures"] > 0, 10, "it was checked")
     impossible = {
@@ -291,6 +294,7 @@ def test_409(make_balancer, cluster, description):
         ("POST", "/nodes/{id}/restart"): None,
         ("POST", "/failover/promote"): {"node_id": 0},
         ("POST", "/operations/cancel"): None,
+        ("POST", "/control/upgrade"): None,  # no program is installed
         ("POST", "/auth/login"): {"username": "a", "password": "b"},
         ("POST", "/auth/keys"): {"name": "a", "role": "viewer"},
         ("DELETE", "/auth/keys/{name}"): None,
