@@ -443,9 +443,8 @@ void advise_max_connections(const AdviceFacts &facts, std::vector<Advice> &all) 
                                     pool_share(facts.max_connections, facts.other_pools.size()));
     }
     if (!excess->parameter.empty()) {
-        advice.change += fmt::format("{}Lower {} to {}{}, or raise max_connections.", advice.change.empty() ? "" : " ",
-                                     excess->parameter, excess->value,
-                                     excess->parameter == "max_pool" ? " and restart pgbalancer" : "");
+        advice.change += fmt::format("{}Lower {} to {}, or raise max_connections.", advice.change.empty() ? "" : " ",
+                                     excess->parameter, excess->value);
         advise_setting(advice, facts.config, excess->parameter, std::to_string(excess->value));
     }
 }
