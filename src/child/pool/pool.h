@@ -142,7 +142,7 @@ class Pools {
     // The subpools whose waiters may be better off at another worker. between_turns() serves those that are left.
     const std::vector<Subpool *> &movable() const { return movable_; }
 
-    // -- Upgrades (pool_pause.cpp).
+    // -- Upgrades (pool_upgrade.cpp).
     void hold_for_upgrade(bool holds);
     // Closes the free connections, after saving their sequence values. Returns true if only leased ones are left.
     bool close_unleased();

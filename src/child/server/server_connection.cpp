@@ -623,51 +623,6 @@ void ServerConnection::cancel_finished() {
 
 bool ServerConnection::is_pinned() const { return session_ != nullptr ? session_->pins() != kNotPinned : is_shared(); }
 
-// -- Upgrades.
-
-// The connection is not lent again, because what its pool knew of it is gone.
-void ServerConnection::adopt(UniqueFd socket) {
-    fd_ = std::move(socket);
-    state_ = State::idle;
-    idle_since_ms_ = logged_in_ms_ = worker_.turn_ms();
-    settings_.log_in(worker_.no_settings());
-    inspection_.login_probed = true;
-    inspection_.connect_query_due = false;
-    set_unnamed({.exists = true, .statement = {}});
-    mark_stale("server connection is from before the upgrade");
-    gather(worker_.batched_sends());
-    bump(worker_.node_counters(node_).openings);
-    if (NodeSnapshot node; node_ != kPlainNode && worker_.shared().read_node(node_, node)) {
-        node_moves_ = node.moves;
-    }
-}
-
-void ServerConnection::carry(StateArchive &archive, const SequenceUser &session) {
-    archive.record(1, [&] { carry_socket(archive, nullptr); });
-    archive.field(2, node_host_);
-    archive.field(3, node_port_);
-    const std::string address(archive.text(4, {reinterpret_cast<const char *>(&address_.storage), address_.size}));
-    address_.size =
-        static_cast<socklen_t>(address.copy(reinterpret_cast<char *>(&address_.storage), sizeof address_.storage));
-    archive.field(5, expected_server_);
-    archive.field(6, reached_server_);
-    archive.field(7, server_pid_);
-    archive.field(8, cancel_key_.pid);
-    archive.field(9, cancel_key_.secret);
-    if (const std::string_view unread = archive.text(10, in_.view()); archive.is_restoring()) {
-        in_.append(unread);
-    }
-    archive.record(11, [&] { settings_.carry(archive); });
-    archive.record(12, [&] { sequence_state_.carry(archive, session); });
-    archive.list(13, inspection_.connect_state, [&archive](FoundState &found) {
-        uint16_t reason = found.reason;
-        archive.flags(1, reason, kCarriedPins);
-        found.reason = static_cast<PinReason>(reason);
-        archive.field(2, found.digest);
-    });
-    archive.field(14, mapped_user_);
-}
-
 // -- Listeners.
 
 void ServerConnection::begin_sharing() {

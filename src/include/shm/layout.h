@@ -45,7 +45,7 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm held_bytes{0};          // bytes buffered for clients that wait while there is no primary
     CounterShm sockets{0};             // client sockets, including clients that have not logged in
     CounterShm tls_clients{0};         // of these, sockets that use TLS or are starting it
-    CounterShm relayed_clients{0};     // of these, clients whose TLS a relay of an earlier program does
+    CounterShm relayed_clients{0};     // of these, clients that a relay serves since an upgrade
     CounterShm logging_in{0};          // of `sockets`, clients that have not authenticated yet
     CounterShm waiting_logins{0};      // of these, clients whose auth_query waits because no node is up
     CounterShm certificate_expires{0}; // expiry of the certificate shown to clients, in Unix seconds; 0 = none

@@ -1,8 +1,8 @@
 // inheritance.h: what the supervisor passes to the program that replaces it in an upgrade (../upgrade.h).
 //
-// exec() keeps the process, its locks, and the descriptors that are not close-on-exec. A *manifest* says what those
-// are. It is a StateArchive in a sealed memfd, whose number is in an environment variable. The descriptors stay as they
-// are until the new program serves. So after a failed start, the former program can take them by the same manifest.
+// exec() keeps the process, its locks, and the descriptors that are not close-on-exec. A *manifest* lists these
+// descriptors. It is a StateArchive in a sealed memfd, whose number is in an environment variable. The new program
+// closes no listed descriptor until it serves. So after a failed start, the former program can use the same manifest.
 #pragma once
 
 #include "child/worker.h"
@@ -36,7 +36,7 @@ class KeptDescriptors {
     UniqueFd take_one(std::string_view key); // empty if there is none
     // Returns the descriptor itself, because closing a copy would end the lock.
     UniqueFd take_lock(const std::string &path);
-    // Gives up the descriptors that are not taken, and whose keys begin with `prefix`.
+    // Returns the remaining descriptors whose keys begin with `prefix`. The caller then owns them.
     std::vector<UniqueFd> release(std::string_view prefix);
     // Closes the inherited descriptors, except the taken locks. Removes the files that were not taken.
     void finish();
