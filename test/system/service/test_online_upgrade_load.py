@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 
 from support import frontend as fe
@@ -97,7 +98,10 @@ def late_pair(session_directory):
     cluster.stop()
 
 
-def test_ten_upgrades_cause_no_error_stale_read_or_lost_notification(late_pair, session_directory, make_balancer, authority, stack):
+def test_ten_upgrades_cause_no_error_stale_read_or_lost_notification(
+    late_pair, session_directory, make_balancer, authority, stack, monkeypatch
+):
+    monkeypatch.setattr(psycopg.waiting, "wait", psycopg.waiting.wait_selector)  # select() takes no descriptor above 1,023
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     certificate, key = authority.sign("pgbalancer")
     balancer = make_balancer(
