@@ -629,7 +629,8 @@ bool RequestHandler::is_for_leader(RequestKind kind) const {
 void RequestHandler::conclude(Requester &requester, uint64_t tag, const Outcome &outcome, bool configures) {
     const bool changes =
         outcome.code == AnswerCode::done || outcome.code == AnswerCode::begun || outcome.code == AnswerCode::incomplete;
-    if (watchdog_ == nullptr || !watchdog_->leads() || !changes || service_.stopping()) {
+    // Only the leader accepts new parameters, but its mandate may have lapsed during the reload.
+    if (watchdog_ == nullptr || !(configures || watchdog_->leads()) || !changes || service_.stopping()) {
         answer(requester, tag, outcome);
         return;
     }
@@ -639,9 +640,7 @@ void RequestHandler::conclude(Requester &requester, uint64_t tag, const Outcome 
                                    .change = watchdog_->note_change(),
                                    .deadline = monotonic_now() + kAgreementTimeout,
                                    .configures = configures});
-    if (!agreement_timer_.pending()) {
-        agreement_timer_.arm<&RequestHandler::on_settled>(loop_, kAgreementTimeout, this);
-    }
+    on_settled();
 }
 
 void RequestHandler::on_settled() {

@@ -188,6 +188,12 @@ WatchdogClient::Gaps WatchdogClient::gaps() const {
 
 void WatchdogClient::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }
 
+uint64_t WatchdogClient::note_change() {
+    last_change_++;
+    last_lost_ = leads_ ? last_lost_ : last_change_;
+    return last_change_;
+}
+
 WatchdogClient::ChangeStatus WatchdogClient::status_of(uint64_t change) const {
     using enum ChangeStatus;
     return change <= last_in_force_ ? in_force : change <= last_lost_ ? lost : pending;

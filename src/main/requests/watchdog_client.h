@@ -147,7 +147,7 @@ class WatchdogClient {
     // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
     void begin_hold();
     // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.
-    uint64_t note_change() { return ++last_change_; }
+    uint64_t note_change();
     enum class ChangeStatus : uint8_t {
         pending,
         in_force, // applied on every pgbalancer that serves clients
