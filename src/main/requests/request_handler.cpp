@@ -692,8 +692,9 @@ bool RequestHandler::awaits_others() const {
 
 Maintenance::Maintenance(EventLoop &loop, SharedState &shared, std::chrono::microseconds reminder_interval)
     : loop_(loop), shared_(shared), reminder_interval_(reminder_interval) {
-    if (shared_.in_maintenance()) {
-        remind();
+    if (shared_.in_maintenance()) { // no node has been checked yet, so remind() would report a missing primary
+        log_at(LogLevel::warning, "{}", maintenance_text(shared_));
+        timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);
     }
 }
 

@@ -205,6 +205,14 @@ def test_a_pause_outlasts_an_upgrade(installed, raw):
     assert rows_in(client.receive_ready()) == [[b"1"]]
 
 
+def test_maintenance_mode_outlasts_an_upgrade_and_reports_no_missing_primary(installed):
+    balancer = installed()
+    ctl(balancer, "maintenance", "on")
+    before = balancer.command("ctl", "maintenance").stdout
+    upgrade(balancer)
+    assert balancer.command("ctl", "maintenance").stdout == before and "there is no primary" not in balancer.log_text()
+
+
 def test_check_changes_nothing_and_counts_the_replication_connections_that_would_end(installed, raw):
     balancer = installed()
     client, sender = raw(balancer), raw(balancer, user="postgres", replication="database")
