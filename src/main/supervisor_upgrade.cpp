@@ -102,6 +102,7 @@ Inheritance Supervisor::bequest() const {
     next.console_holds = shared_.console_holds();
     next.paused_since_us = requests_.paused_since_us();
     next.last_connection_number = shared_.pools().last_connection_number;
+    next.defaults_digest = shared_.defaults_digest();
     next.had_primary = nodes_.primary() >= 0;
     next.has_served = shared_.supervision().served_monotonic_us != 0;
     if (WatchdogView view; shared_.watchdog().view.read(view) && view.leader >= 0 && view.leader == view.self) {
@@ -166,6 +167,7 @@ void Supervisor::take_inheritance() {
         shared_.restore_console_hold(key, reasons);
     }
     shared_.pools().last_connection_number = inheritance.last_connection_number;
+    shared_.note_defaults_digest(inheritance.defaults_digest);
     shared_.supervision().served_monotonic_us = inheritance.has_served ? monotonic_now_us() : 0;
     // After a fallback, the other program may have led a later term. The engine then ignores this one.
     shared_.watchdog().upgraded_in_term = static_cast<int64_t>(inheritance.led_term);

@@ -144,8 +144,16 @@ class Pools {
 
     // -- Upgrades (pool_upgrade.cpp).
     void hold_for_upgrade(bool holds);
-    // Closes the free connections, after saving their sequence values. Returns true if only leased ones are left.
-    bool close_unleased();
+    // Whether the next program must go on lending this connection, because it may be unable to open another.
+    bool is_irreplaceable(const ServerConnection &server) const;
+    void trust_login_checks_since(int64_t ms) { upgrade_checks_since_ms_ = ms; }
+    // The next three return true when they are done. Until then, call them again.
+    // Runs the login checks for is_irreplaceable(). A full pool is checked only during the hold.
+    bool check_logins_for_upgrade();
+    // Saves the sequence values of the free connections, and closes those that the next program can replace.
+    bool close_replaceable();
+    // Closes the prepared statements of the other free connections.
+    bool settle_irreplaceable();
     // Adds a connection of the former program, whatever the limits are. Returns null if the worker has no slot left.
     ServerConnection *adopt(Pool &pool, int node, UniqueFd socket);
 
@@ -352,6 +360,9 @@ class Pools {
     void abort_reads_on_unused_nodes();
     void reroute(std::vector<Borrower *> &waiters);
 
+    // pool_upgrade.cpp
+    bool is_checked_for_upgrade(const Subpool &subpool) const;
+
     // pool_catalog.cpp
     [[gnu::cold]] void take_catalog_news(Database &known);
     void read_catalog(ServerConnection &server, OwnReceiver receiver);
@@ -387,6 +398,7 @@ class Pools {
     PoolTable pools_;
     Hold hold_;
     bool is_upgrading_ = false;
+    int64_t upgrade_checks_since_ms_ = 0;
     size_t waiting_ = 0;
     bool waited_ = false;        // a session was waiting at the last tick
     bool unpinning_due_ = false; // a session waits, and others may keep connections only for their sequence values

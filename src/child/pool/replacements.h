@@ -32,13 +32,13 @@ class Replacements {
     void replace_postponed();                // called on each tick, and after each topology refresh
     // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
     bool predates_config_reload(const ServerConnection &server) const;
+    bool is_needed(const Subpool &subpool) const; // whether open sessions depend on its connections
 
   private:
     void postpone(ServerConnection &server);
     void outdate(ServerConnection &server);
     void close_one_idle(uint64_t database);
     bool lacks_defaults(const Subpool &subpool) const;
-    bool is_needed(const Subpool &subpool) const;
     bool keeps_a_connection(const Subpool &subpool) const;
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
 

@@ -393,6 +393,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void change_interest(short what);
     void read_more_soon();
     void on_unread();
+    void carry_reuse(StateArchive &archive);
 
     // Connecting and logging in (server_login.cpp)
     void begin_opening(const NodeSnapshot &node, std::string startup_packet,

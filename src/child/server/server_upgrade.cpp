@@ -5,7 +5,7 @@
 
 namespace pgbalancer {
 
-// The connection is not lent again, because what its pool knew of it is gone.
+// The connection is not lent again, unless carry() finds that it is irreplaceable.
 void ServerConnection::adopt(UniqueFd socket) {
     fd_ = std::move(socket);
     state_ = State::idle;
@@ -46,6 +46,27 @@ void ServerConnection::carry(StateArchive &archive, const SequenceUser &session)
         archive.field(2, found.digest);
     });
     archive.field(14, mapped_user_);
+    archive.record(15, !archive.is_restoring() && pools_.is_irreplaceable(*this), [&] { carry_reuse(archive); });
+}
+
+// The next program treats the connection as one with old default settings, which it lends only while logins are
+// refused.
+void ServerConnection::carry_reuse(StateArchive &archive) {
+    archive.field(1, inspection_.discard_due);
+    archive.field(2, inspection_.reset_due);
+    archive.field(3, inspection_.has_shared_settings);
+    archive.field(4, inspection_.login_probed);
+    archive.field(5, inspection_.login_left_state);
+    archive.field(6, inspection_.connect_query_due);
+    archive.field(7, inspection_.connect_query_ran);
+    archive.field(8, leases_);
+    if (archive.is_restoring()) {
+        reuse_ = Reuse::yes;
+        inspection_.outdated_ms = inspection_.replace_ms = worker_.now_ms();
+        pool_.note_leftover_settings(settings_.custom());
+        publish_info({});
+        publish_lease();
+    }
 }
 
 } // namespace pgbalancer

@@ -99,6 +99,11 @@ Status SavedSessions::restore(std::string_view state, std::vector<UniqueFd> sock
 
 void SavedSessions::resume() {
     worker_.catch_up();
+    for (ServerConnection *server : worker_.pools().slots()) {
+        if (server->is_idle()) {
+            server->resume();
+        }
+    }
     for (Restored &each : restored_) {
         if (each.session->is_open()) { // catch_up() may have found that the primary has changed
             worker_.listeners().notify(*each.session, each.notifications);
@@ -135,6 +140,16 @@ void SavedSessions::carry(StateArchive &archive, std::vector<Pool *> pools, std:
             new_clients_.push_back(std::move(socket));
         }
     });
+    std::vector<ServerConnection *> idle;
+    std::ranges::copy_if(worker_.pools().slots(), std::back_inserter(idle), [&](const ServerConnection *server) {
+        return !archive.is_restoring() && server->is_free() && worker_.pools().is_irreplaceable(*server);
+    });
+    archive.list(6, idle, [&](ServerConnection *server) {
+        if (server = carry_with_pool(archive, server); server != nullptr && archive.is_restoring()) {
+            archive.require(!server->stale());
+            subpool_of(*server).idle.push_back(server);
+        }
+    });
 }
 
 void SavedSessions::carry_pool(StateArchive &archive, Pool *pool) {
@@ -159,12 +174,18 @@ void SavedSessions::carry_pool(StateArchive &archive, Pool *pool) {
     archive.record(4, [&] { carry_pool_facts(archive, *pool); });
 }
 
-void SavedSessions::carry_shared_connection(StateArchive &archive, ServerConnection *&server) {
+// Carries a connection that has no session, as fields 1 and 2. Returns the same as carry_connection().
+ServerConnection *SavedSessions::carry_with_pool(StateArchive &archive, ServerConnection *server) {
     const CarriedPool name(archive, 1, server != nullptr ? &server->pool() : nullptr);
     archive.record(2, [&] {
         server = carry_connection(archive, server,
                                   server != nullptr ? server->pool() : name.find_or_make(worker_.pools()), {});
     });
+    return server;
+}
+
+void SavedSessions::carry_shared_connection(StateArchive &archive, ServerConnection *&server) {
+    server = carry_with_pool(archive, server);
     if (server != nullptr) {
         archive.require(archive.record(3, true, [&] { worker_.listeners().carry_shared(archive, *server); }));
     }

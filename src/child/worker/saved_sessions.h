@@ -1,6 +1,6 @@
 // saved_sessions.h: all that one worker passes to the next program in an upgrade.
 //
-// That is its sessions, the server connections of pinned sessions and of listeners, and the secrets with which their
+// That is its sessions, the server connections that are pinned or irreplaceable, and the secrets with which their
 // pools log in. SessionTransfer carries what a session also takes to another worker. The format is a StateArchive, and
 // later versions must read it; doc/dev/UPGRADE.md has the rules.
 #pragma once
@@ -56,6 +56,7 @@ class SavedSessions {
     void carry(StateArchive &archive, std::vector<Pool *> pools, std::vector<Session *> sessions,
                std::vector<Session *> untouched);
     void carry_pool(StateArchive &archive, Pool *pool);
+    ServerConnection *carry_with_pool(StateArchive &archive, ServerConnection *server);
     void carry_shared_connection(StateArchive &archive, ServerConnection *&server);
     void carry_session(StateArchive &archive, Session *session);
     UniqueFd carry_descriptor(StateArchive &archive, Endpoint *own, bool is_server);

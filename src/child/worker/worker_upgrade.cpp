@@ -52,6 +52,7 @@ void WorkerUpgrade::begin(UniqueFd channel) {
     call_off();
     if (channel) { // without a free descriptor, the supervisor finds the channel closed
         channel_.emplace(std::move(channel));
+        began_ms_ = worker_.now_ms();
         readable_.arm<&WorkerUpgrade::on_readable>(worker_.loop(), channel_->fd(), EV_READ, this);
     }
 }
@@ -82,6 +83,9 @@ bool WorkerUpgrade::take_order() {
     ended_ = 0;
     is_due_ = true;
     set_held(order_.step != UpgradeStep::watch);
+    if (!is_held_) {
+        worker_.pools().trust_login_checks_since(std::max(began_ms_, ordered_ms_ - kLoginRecheckMs));
+    }
     return true;
 }
 
@@ -114,7 +118,8 @@ bool WorkerUpgrade::advance() {
         report.text.set(unsettled);
     }
     timer_.disarm();
-    if (waits && report.obstacles > 0 && !is_late) {
+    const bool awaits_logins = !waits && report.obstacles == 0 && !worker_.pools().check_logins_for_upgrade();
+    if ((awaits_logins || (waits && report.obstacles > 0)) && !is_late) {
         timer_.arm<&WorkerUpgrade::on_timer>(worker_.loop(), kObstacleCheckInterval, this);
         return false;
     }
@@ -192,8 +197,9 @@ const char *WorkerUpgrade::settle(int64_t waited_ms) {
             return (server->is_shared() || (server->session() != nullptr && stays_in_upgrade(*session_of(*server)))) &&
                    !server->is_at_rest();
         });
-    const bool are_closed = worker_.pools().close_unleased() && worker_.pools().cancels().all_sent();
-    return is_busy || worker_.sequences().is_running() || (!are_closed && waited_ms < kUnneededConnectionsMs)
+    const bool are_closed = worker_.pools().close_replaceable() && worker_.pools().cancels().all_sent();
+    return is_busy || worker_.sequences().is_running() || (!are_closed && waited_ms < kUnneededConnectionsMs) ||
+                   !worker_.pools().settle_irreplaceable()
                ? "a server has not answered a query of pgbalancer"
                : nullptr;
 }

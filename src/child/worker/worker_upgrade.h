@@ -54,6 +54,7 @@ class WorkerUpgrade {
     IoEvent readable_;
     TimerEvent timer_;
     UpgradeOrderBody order_{};
+    int64_t began_ms_ = 0;
     int64_t ordered_ms_ = 0;
     uint32_t ended_ = 0; // sessions, by force, since the order
     bool is_held_ = false;

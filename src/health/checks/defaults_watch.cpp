@@ -374,7 +374,8 @@ void DefaultsWatch::take(DefaultsByName now) {
     const uint64_t digest = digest_of(now);
     if (!defaults_) {
         // Workers may already have connections. Renew them unless a previous health process saw the same defaults.
-        if (shared_.primary_node() >= 0 && shared_.defaults_digest() != digest) {
+        if (const uint64_t seen = shared_.defaults_digest();
+            seen != digest && (seen != 0 || shared_.primary_node() >= 0)) {
             shared_.renew(Renewal::defaults);
         }
     } else {

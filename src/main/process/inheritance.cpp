@@ -81,6 +81,7 @@ uint32_t carry_manifest(StateArchive &archive, Inheritance &own) {
     archive.field(19, own.has_served);
     archive.field(20, own.led_term);
     archive.field(21, own.led_until_us);
+    archive.field(22, own.defaults_digest);
     return version;
 }
 

@@ -66,6 +66,8 @@ struct Inheritance {
     bool has_served = false;
     uint64_t led_term = 0;    // of the watchdog; 0 unless this pgbalancer is the leader
     int64_t led_until_us = 0; // that mandate lasted at least until then
+    // SharedState::defaults_digest(). If roles have changed since, the inherited server connections are closed.
+    uint64_t defaults_digest = 0;
 
     int manifest = -1;   // -1 without an upgrade, and after finish()
     std::string failure; // unless empty: this is the former program again, and why the other one has failed
