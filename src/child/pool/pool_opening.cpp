@@ -266,6 +266,7 @@ bool Pools::open_replication(Borrower &waiter, std::string startup_packet) {
 
 void Pools::on_opened(ServerConnection &server) {
     Subpool &subpool = subpool_of(server);
+    subpool.locked_out_until_ms = 0;
     const bool must_identify = !server.is_login_check() && server.session() == nullptr && needs_server_id(subpool);
     if (!must_identify || !is_primary(subpool)) {
         subpool.failing_since_ms = 0;
@@ -444,6 +445,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         const int64_t away_ms = subpool.pool->is_plain() ? worker_.now_ms() - subpool.failing_since_ms : 0;
         subpool.retry_ms = worker_.now_ms() +
                            (temporary ? std::clamp(away_ms / 4, kRetryConnectMs, kLongestRetryMs) : kRetryRefusedMs);
+        subpool.locked_out_until_ms = temporary ? 0 : subpool.retry_ms;
         claim_at_server();
         serve_from_idle(subpool);
         return; // the waiters keep waiting; connect_timeout applies only while the subpool has no open connection

@@ -149,19 +149,22 @@ TakerShm *Pools::find_claimant(const ServerConnection &server) {
 
 // Closes a free connection for the claimant, which may be null. Returns true if it did.
 bool Pools::close_for(TakerShm *claimant, ServerConnection &server) {
-    if (claimant == nullptr || server.keeps_locks() ||
+    const Subpool &subpool = subpool_of(server);
+    const bool frees_place_soon = subpool.locked_out_until_ms != 0 && subpool.opening > 0; // that login will fail
+    if (claimant == nullptr || server.keeps_locks() || frees_place_soon ||
         !Places::reserve(place_of(server), *claimant, worker_.now_ms())) {
         return false;
     }
     retire(server);
-    has_misplaced_waiters_ |= has_reads_without_connection(subpool_of(server));
+    has_misplaced_waiters_ |= has_reads_without_connection(subpool);
     return true;
 }
 
 // Closes a free connection for its own subpool's claim, if it does not fit the next waiter. Returns true if it did.
 bool Pools::close_misfit(ServerConnection &server) {
     const Subpool &subpool = subpool_of(server);
-    if (!server.is_free() || subpool.taker.lacks() == PlaceLimit::none ||
+    const bool may_be_last = subpool.opening > 0 && subpool.open == subpool.opening + 1; // if the logins are refused
+    if (!server.is_free() || may_be_last || subpool.taker.lacks() == PlaceLimit::none ||
         !Places::is_unanswered(*subpool.taker.shared, worker_.now_ms())) {
         return false;
     }

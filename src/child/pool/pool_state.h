@@ -101,6 +101,8 @@ struct Subpool {
     int64_t retry_ms = 0;         // no connection is opened before this time
     int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
     int64_t failed_ms = 0;        // when the last attempt failed
+    // After a refused login, sessions must do with the open connections until this time. 0 after a successful login.
+    int64_t locked_out_until_ms = 0;
     Taker taker;
     Taker replication_taker;         // replication clients are in no queue
     int64_t compared_ms = 0;         // see give_up_place()

@@ -660,7 +660,8 @@ bool ServerConnection::fits(const Borrower &session) const {
          .at_start = session.client_settings.at_start(),
          .now = session.client_settings.now(),
          .no_temp_schema = settings_.has_temp_schema() && session.client_settings.searches_temp_schema(),
-         .accepts_empty_custom = pool_.shares_state() || keeps_locks() || is_in_pgbouncer_session_mode(),
+         .accepts_empty_custom = pool_.shares_state() || keeps_locks() || is_in_pgbouncer_session_mode() ||
+                                 worker_.now_ms() < subpool_of(*this).locked_out_until_ms,
          .harmless_leftovers =
              settings_.custom().empty() ? std::span<const std::string>() : session.harmless_leftovers()});
 }

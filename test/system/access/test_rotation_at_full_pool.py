@@ -55,6 +55,25 @@ def test_a_new_password_with_new_defaults_ends_no_session(full_pool, cluster, li
     await_condition(lambda: work_mem(sessions) == {"9MB"}, 15, "all have the new default")
 
 
+@pytest.mark.parametrize("size", [4, 0])
+def test_sessions_without_the_custom_setting_of_others_go_on(full_pool, cluster, size):
+    balancer, sessions = full_pool(default_pool_size=size, num_init_children=1, query_wait_timeout="10s")
+    tenants = [str(number) if number % 3 else "" for number in range(len(sessions))]
+
+    def tenant_of(session):
+        return session.execute("SELECT current_setting('app.tenant', true), pg_sleep(0.05)").fetchone()[0]
+
+    cluster.primary.query("ALTER ROLE crowded PASSWORD 'new'")
+    for session, tenant in zip(sessions, tenants):
+        if tenant:
+            session.execute(f"SET app.tenant = {tenant}")
+    with ThreadPoolExecutor(len(sessions)) as threads:
+        for _ in range(10):
+            assert [tenant or "" for tenant in threads.map(tenant_of, sessions)] == tenants
+    with connect(balancer, "new") as new:
+        assert tenant_of(new) is None
+
+
 def test_new_defaults_alone_reach_the_sessions(full_pool, cluster):
     balancer, sessions = full_pool(default_pool_size=1)
     alter(balancer, cluster, "SET work_mem = '9MB'")
