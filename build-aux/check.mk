@@ -139,6 +139,8 @@ check-postgres: $(PROGRAMS)
 
 # A sanitizer's reports go to files, because the supervisor would only see that a worker has died. UBSan runs together with ASan:
 # alone, it reads its options too late, after the process title has overwritten the environment.
+# ASan warns of any use of swapcontext(), which the simulation of clusters needs. A file with only that warning is no report.
+swapcontext_warning := 'WARNING: ASan .* support makecontext'
 asan: SANITIZER := address
 ubsan: SANITIZER := address,undefined
 asan ubsan:
@@ -146,7 +148,8 @@ asan ubsan:
 	@rm -f build/$@/report.*
 	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:quarantine_size_mb=8 UBSAN_OPTIONS=print_stacktrace=1 \
 	$(MAKE) BUILD=build/$@ SANITIZE=$(SANITIZER) check-unit check-system; status=$$?; \
-	if ls build/$@/report.* >/dev/null 2>&1; then cat build/$@/report.*; exit 1; fi; exit $$status
+	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
+	if ls build/$@/report.* >/dev/null 2>&1; then tail -vn+1 build/$@/report.*; exit 1; fi; exit $$status
 
 # Optimized code tries twice as many inputs, but takes three times as long to build. make check-world therefore uses -O0.
 FUZZ_OPTIMISATION ?= -O1
