@@ -149,6 +149,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     std::string why_no_upgrade() const override;
     bool can_renew() const;
     std::chrono::milliseconds announce_upgrade(bool is_coming) override;
+    bool give_up_vote() override;
+    void take_back_vote() override;
     Inheritance bequest() const override;
     void replace_program();
     void take_inheritance();

@@ -77,6 +77,16 @@ std::chrono::milliseconds Supervisor::announce_upgrade(bool is_coming) {
     return shared_.watchdog().leads_until_us != 0 ? kAnnouncementTime : 0ms;
 }
 
+bool Supervisor::give_up_vote() {
+    if (!shared_.watchdog().is_vote_needed) {
+        return true;
+    }
+    shared_.watchdog().gives_up_vote = true;
+    return false;
+}
+
+void Supervisor::take_back_vote() { shared_.watchdog().gives_up_vote = false; }
+
 bool Supervisor::can_renew() const {
     return !config_.pgbouncer_process && !config_.work_dir.empty() &&
            std::ranges::find_first_of(pending_, kFixedParameters) == pending_.end();

@@ -126,6 +126,7 @@ void Upgrade::end(AnswerCode code, std::string message) {
     outcome_ = {code, std::move(message)};
     stage_ = Stage::none;
     (void)host_.announce_upgrade(false);
+    host_.take_back_vote();
     timer_.disarm();
     workers_.clear();
     for (UniqueFd *fd : {&program_, &former_program_, &check_output_}) {
@@ -274,12 +275,18 @@ UpgradeReportBody Upgrade::sum_of_reports() const {
 void Upgrade::on_watched(const UpgradeReportBody &report) {
     const std::chrono::nanoseconds now = monotonic_now();
     const bool is_late = now >= deadline_;
+    const bool may_hold = (report.obstacles == 0 && now >= next_hold_) || (is_late && request_.force);
+    if (!may_hold) {
+        host_.take_back_vote(); // without a vote, this pgbalancer learns no changes of the agreed state
+    }
     if (request_.asks_first) {
         end(AnswerCode::done, forecast(report));
-    } else if ((report.obstacles == 0 && now >= next_hold_) || (is_late && request_.force)) {
+    } else if (may_hold && host_.give_up_vote()) {
         held_since_us_ = monotonic_now_us();
         order(UpgradeStep::hold, is_late && request_.force);
-    } else if (is_late) {
+    } else if (may_hold && now >= deadline_ + kUpgradeOrderTimeout) {
+        fail("the watchdog's leader still needs the vote of this pgbalancer to keep the virtual address");
+    } else if (is_late && !may_hold) {
         fail(obstacle_ + "; try again later, or after \"bctl pause\", or use --force to disconnect such sessions");
     } else {
         outcome_.second = obstacle_.empty() ? outcome_.second : std::string(kUpgradeWaits) + obstacle_;

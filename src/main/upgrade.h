@@ -38,6 +38,9 @@ class Upgrade {
         virtual Inheritance bequest() const = 0;        // without any descriptor
         // Tells the other pgbalancers of a watchdog. Returns how long that takes.
         virtual std::chrono::milliseconds announce_upgrade(bool is_coming) = 0;
+        // Gives up this pgbalancer's vote if its leader cannot do without it. Returns true when that is done.
+        virtual bool give_up_vote() = 0;
+        virtual void take_back_vote() = 0;
 
       protected:
         ~Host() = default;

@@ -151,6 +151,8 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
         if (leaving_ && !votes) {
             join_.set_left(true);
             environment_.end(Environment::Exit::normal);
+        } else if (shm_.gives_up_vote && !votes && !join_.has_left()) {
+            join_.set_left(true);
         } else if (join_.has_left() && votes && (voters() & voter(peers_.self())) != 0 && !leaving_) {
             join_.set_left(false);
         }
@@ -632,7 +634,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.unfit = shm_.is_unfit(now_us_);
     heartbeat.knows_synchronous_mode = true;
     heartbeat.no_disk = save_retry_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
-    heartbeat.leaving = leaving_;
+    heartbeat.leaving = leaving_ || (shm_.gives_up_vote && !heartbeat.leads);
     heartbeat.founder = join_.founder();
     heartbeat.lost = found_.lost;
     heartbeat.known = found_.known;

@@ -88,6 +88,9 @@ void WatchdogCore::publish_status() {
     }
     published_us_ = now_us_;
     shm_.majority.store(now_us_ - majority_seen_us_ < kMajorityTimeoutUs, std::memory_order_relaxed);
+    shm_.is_vote_needed = view.leader >= 0 && view.leader != view.self && peers_[view.leader].reported.address &&
+                          !join_.has_left() &&
+                          std::popcount(votes & peers_.alive(now_us_) & ~voter(view.self)) < majority_of(votes);
     view.term = view.leader == view.self ? mandate_.term() : view.leader >= 0 ? peers_[view.leader].reported.term : 0;
     view.revision = saved_.revision;
     view.state = view.leader == view.self                                       ? WatchdogState::leader

@@ -149,6 +149,10 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<bool> hold_is_final{false};
     // Written by the supervisor: an upgrade is about to replace the watchdog process.
     std::atomic<bool> upgrades{false};
+    // This pgbalancer follows a leader that would lose its majority, and so the virtual address, in its absence.
+    std::atomic<bool> is_vote_needed{false};
+    // Written by the supervisor: before an upgrade, this follower gives up its vote, as in a clean shutdown.
+    std::atomic<bool> gives_up_vote{false};
     // Written by the supervisor after an upgrade, and cleared by the first watchdog process: the term in which the
     // former program led, or 0 if it did not lead. Negative without an upgrade.
     std::atomic<int64_t> upgraded_in_term{-1};

@@ -114,7 +114,7 @@ bool is_outranked(const ClusterClaim &own, const ClusterClaim &other, Voters pre
 struct PeerStatus {
     bool present = false;   // the peer belongs to this cluster, and has sent a heartbeat recently
     uint64_t member = 0;    // the peer's identity; 0 if unknown
-    bool leaving = false;   // the peer wants to shut down cleanly
+    bool leaving = false;   // the peer gives up its vote
     bool dismissed = false; // an operator has declared that the peer will not return
 };
 
