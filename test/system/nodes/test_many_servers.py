@@ -200,9 +200,13 @@ def test_a_name_that_gives_another_standby_each_time(session_directory, stack, t
     balancer = PgBalancer(session_directory, backends=backends, program=names.program(session_directory), backend_flag1=flag, **SETTINGS)
     stack.callback(balancer.stop)
 
+    def is_reached(host):
+        assert balancer.command("ctl", "reconnect").returncode == 0  # only a new connection looks the name up
+        return host in readers(balancer)
+
     def rotates_until_both_are_covered():
         names.names["ro.test"] = host = next(turns)
-        await_condition(lambda: host in readers(balancer), 20)
+        await_condition(lambda: is_reached(host), 20)
         return "2 standbys answer" in remarks(balancer)
 
     await_condition(rotates_until_both_are_covered, 40)
