@@ -179,6 +179,7 @@ class Worker {
         if (need.ticket) {
             need.visible_lsn = hinted_lsn(text);
         }
+        need.opens_on_primary = scope != LocalScope::none && need.standby && may_outlast_read(need, statement, facts);
         if (routing_.balancing().by_table && (need.standby || need.hint != RoutingHint::none)) {
             const StatementTables &tables = statement.tables(facts);
             const bool narrows = tables.depends_on_path && scope != LocalScope::has_settings;

@@ -31,12 +31,18 @@ bool is_repeatable_setting(std::string_view name);
 // `bound` is as for set_config_calls().
 void check_local_settings(RoutingNeed &need, const Classification &what, std::string_view text, std::string_view bound);
 
+// Whether a statement that a standby may run can hold or leave something until COMMIT if the primary runs it; see
+// README.md. A standby refuses a write or a row lock, but the primary does not. The function lists prove nothing here.
+inline bool may_outlast_read(const RoutingNeed &need, CachedStatement &statement, const CatalogFacts &facts) {
+    return statement.tables(facts).read.unknown() ||
+           (!need.sets_locally && (statement.effects(facts) & ~(kNow | kShowsSetting)) != 0);
+}
+
 // Sets the need's table_mark_us and table. A mark of the whole database, of all, or of DDL counts as
 // unknown_change_key().
 inline void add_table_marks(RoutingNeed &need, const StatementTables &tables, const CatalogFacts &facts,
                             const TableMarksShm &marks) {
     const TableSet &read = tables.read;
-    need.opens_on_primary = read.unknown(); // unknown code may write, which only a standby would refuse
     need.table = facts.unknown_change_key();
     need.table_mark_us =
         std::max({marks.of_database(kAllDatabases),

@@ -281,8 +281,8 @@ class CatalogFacts {
     int64_t touched_us(std::string_view name) const;
 
     // Returns the effect bits to add to the Classification's: kOpaque, kRunsCode, kSerialInsert, kPinSession,
-    // kNodeBound, kVolatile, kNow, kResetsInside, kDdl. An unknown statement keeps its kResetsInside, kPinSession and
-    // kDdl, because no probe detects them and a changed function usually keeps these effects.
+    // kNodeBound, kVolatile, kNow, kLocks, kResetsInside, kDdl. An unknown statement keeps its kResetsInside,
+    // kPinSession and kDdl, because no probe detects them and a changed function usually keeps these effects.
     [[nodiscard]] uint32_t effects_of(const Classification &what) const;
     // Returns what the snapshot says of calling a function or using a relation of this name, whatever DDL has followed.
     // kPinLoad among the effects means that a library with settings may be loaded.

@@ -502,6 +502,7 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
     if ((of_unnamed & (kOpaque | kRunsCode)) != 0) {
         effects |= of_unnamed & (kUnknownCode | kRunsCode | kPinSequence);
     }
+    effects |= of_unnamed & kLocks;
     if (snapshot_.event_triggers && may_fire_event_triggers(what)) {
         effects |= kUnknownCode;
     }

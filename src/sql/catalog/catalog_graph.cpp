@@ -26,7 +26,8 @@ constexpr uint32_t kToAnyUser =
 constexpr uint32_t kByName = kPinSession | kPinLoad;
 constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert | kByName;
 // The effects that only decide where a read runs. A write needs the primary anyway.
-constexpr uint32_t kOfRouting = kNodeBound | kNow | kVolatile;
+constexpr uint32_t kOfRouting = kNodeBound | kNow | kVolatile | kLocks;
+constexpr uint32_t kToUserOfType = kToAnyUser | kNodeBound | kLocks;
 constexpr uint32_t kToReader = kToWriter | kOfRouting;
 // Fewer effects pass to a function from the names in its text, because a word there may mean something else.
 constexpr uint32_t kToBody = kOpaque | kDynamicQuery | kPinSequence | kOfRouting | kChangesRoles;
@@ -128,13 +129,14 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used, uint8_t
     const uint32_t passing = user[0] == 'r' || user[0] == 'f'   ? kToReader
                              : user[0] == 'w' || user[0] == 'l' ? kToWriter
                              : user[0] == 'o'                   ? kToAnyUser | kOfRouting
-                             : user[0] == 't' || user[0] == 'c' ? kToAnyUser | kNodeBound
+                             : user[0] == 't' || user[0] == 'c' ? kToUserOfType
+                             : user[0] == 'x'                   ? kToAnyUser | kLocks
                                                                 : kToAnyUser;
     const Vertex from = vertex_of(user);
     edges_.push_back({from, vertex_of(used), passing, write_kinds});
     if (used.starts_with('t') && (user[0] == 'w' || user[0] == 't')) { // a column, an element or a domain's base type
         const Vertex container = vertex_of(as_object(user[0] == 'w' ? 'r' : 'c', user));
-        edges_.push_back({container, vertex_of(as_object('c', used)), kToAnyUser | kNodeBound});
+        edges_.push_back({container, vertex_of(as_object('c', used)), kToUserOfType});
     }
 }
 
@@ -204,6 +206,9 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_builtin_call(row);
     } else if (row.kind == "shows") {
         add_system_relation(row);
+    } else if (row.kind == "locks") {
+        const Vertex vertex = vertex_of(row.object);
+        snapshot_.uses[vertex].effects |= kLocks;
     } else if (row.kind == "sets") {
         add_stored_set_config(row);
     } else if (row.kind == "setting") {

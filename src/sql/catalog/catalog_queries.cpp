@@ -22,6 +22,7 @@
 //   inherits   r       the parent's r
 //   calls      any     provolatile                      a builtin function in a stored expression
 //   shows      any                                      a system relation in a stored expression
+//   locks      any     (a stored query has FOR UPDATE or FOR SHARE)
 //   sets       any     the bytes of set_config()'s first argument in a stored expression; empty if it is no constant
 //   setting    any     the same for current_setting(); of a computed name, the constant with which it begins
 //   names      any                                      a relation whose row type the object uses; empty if the object
@@ -256,6 +257,8 @@ found(kind, object, detail, schema, name, text) AS (
     FROM stored s, unnest((string_to_array(s.tree, ':relid '))[2:]) rest,
          LATERAL (SELECT relname FROM pg_class WHERE oid = substring(left(rest, 6) FROM '^[0-9]+')::oid AND oid < 16384 OFFSET 0) c
    WHERE strpos(s.tree, ':relid ') > 0
+  UNION ALL
+  SELECT 'locks', object, '', 0, '', '' FROM stored WHERE object !~ '^w' AND strpos(tree, '{ROWMARKCLAUSE ') > 0
   UNION ALL
   -- 2078 is set_config(). Backslashes are only in dollar quotes: the connection may have standard_conforming_strings = off.
   SELECT 'sets', s.object, coalesce(m[1], ''), 0, '', ''

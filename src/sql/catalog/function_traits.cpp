@@ -117,6 +117,18 @@ bool shows_setting_of_node(std::string_view text) {
     return false;
 }
 
+// Whether a text takes locks that last until COMMIT. PostgreSQL refuses FOR UPDATE in a function that is not volatile,
+// unless it inlines the function.
+bool takes_locks(const std::vector<std::string_view> &words) {
+    static constexpr std::string_view kBefore[] = {"for", "key"};
+    static constexpr std::string_view kStrengths[] = {"update", "share"};
+    const auto is_clause = [](std::string_view first, std::string_view second) {
+        return is_listed(kBefore, first) && is_listed(kStrengths, second);
+    };
+    const auto is_function = [](std::string_view word) { return word.find("advisory_xact_lock") != word.npos; };
+    return std::ranges::adjacent_find(words, is_clause) != words.end() || std::ranges::any_of(words, is_function);
+}
+
 // Returns what keeps a call of a non-volatile function on the primary. The builtins in its text have the same effects
 // as in a statement. In dynamic SQL, any word may be called.
 uint32_t routing_effects(const FunctionTraits &traits, const Classification &body, std::string_view lowered,
@@ -131,7 +143,7 @@ uint32_t routing_effects(const FunctionTraits &traits, const Classification &bod
     }
     effects |= body.uses_unnamed_tables && std::ranges::count(words, "last_value") != 0 ? kNodeBound : kNoEffect;
     effects |= (effects & kShowsSetting) != 0 && shows_setting_of_node(lowered) ? kNodeBound : kNoEffect;
-    return effects & (kVolatile | kNodeBound | kNow);
+    return (effects & (kVolatile | kNodeBound | kNow)) | (takes_locks(words) ? kLocks : kNoEffect);
 }
 
 // Whether a compiled function keeps state in the server process that no probe finds. A user's own library may keep any.
