@@ -23,6 +23,7 @@ constexpr int64_t kShortConflictMs = 60'000;
 
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
 void note_standby_read(Session &session, const ServerConnection &server) {
+    session.transaction.note_answer_of(server.node());
     if (session.worker.pools().is_on_primary(server)) {
         return;
     }

@@ -18,6 +18,9 @@ constexpr int64_t kReloadTakesUs = 1'000'000;
 bool Topology::refresh(const SharedState &shared, const Config &config, bool force) {
     const uint64_t nodes = shared.nodes_generation();
     const uint64_t positions = shared.positions_generation();
+    // A switchover's hold may end together with the change of the primary, and a restart's hold before that change.
+    const bool was_switching_over = std::exchange(is_switching_over_, (shared.hold() & kHoldSwitchover) != 0);
+    is_restart_planned_ |= (shared.hold() & kHoldRestart) != 0;
     const bool new_nodes = force || nodes != nodes_generation_;
     if (!new_nodes && positions == positions_generation_) {
         return false;
@@ -26,12 +29,41 @@ bool Topology::refresh(const SharedState &shared, const Config &config, bool for
     positions_generation_ = positions;
     if (new_nodes) {
         version_++;
+        follow_primary(shared, was_switching_over || is_switching_over_);
         read_nodes(shared, config);
     }
     positions_expected_ =
         config.sr_check_period.count() > 0 && !(config.sr_check_user.empty() && config.health_check_user.empty());
     read_positions(shared);
     return true;
+}
+
+// Notices that another server is the primary. Call it while `nodes_` still describes the time before.
+void Topology::follow_primary(const SharedState &shared, bool is_switchover) {
+    const int next = shared.primary_node();
+    NodeSnapshot snapshot;
+    if (next < 0 || !shared.read_node(next, snapshot) || snapshot.server == 0) {
+        return;
+    }
+    const uint64_t former_server = std::exchange(primary_server_, snapshot.server);
+    if (former_server == 0 || former_server == primary_server_) {
+        return;
+    }
+    // A restarted primary has all that it has sent to standbys, but may have lost commits that it had not flushed.
+    const bool has_restarted = next == primary_ && snapshot.moves == primary_moves_;
+    const uint64_t kept_lsn = next < size() && next != primary_ ? (*this)[next].held_lsn : 0;
+    NodeBits ahead = 0;
+    for (int i = 0; i < size(); i++) {
+        RoutingNode &node = nodes_[static_cast<size_t>(i)];
+        const uint64_t held_lsn = std::exchange(node.held_lsn, 0);
+        const bool is_covered = i == next || has_restarted || (node.up && held_lsn != 0 && held_lsn <= kept_lsn);
+        ahead |= i == primary_ || !is_covered ? bit_of_node(i) : NodeBits{0};
+    }
+    const bool is_own_restart = std::exchange(is_restart_planned_, false) && has_restarted;
+    if (!is_own_restart && !is_switchover) {
+        primary_losses_++;
+        ahead_at_loss_ = ahead;
+    }
 }
 
 void Topology::read_nodes(const SharedState &shared, const Config &config) {
@@ -73,6 +105,7 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         // Without a primary, the old epoch stays: the standbys' positions relative to the last primary remain valid.
         if (i == primary) {
             primary_epoch_ = snapshot.epoch;
+            primary_moves_ = snapshot.moves;
         }
     }
 }
@@ -89,6 +122,7 @@ void Topology::read_positions(const SharedState &shared) {
         const bool known = shared.read_position(i, position) && position.epoch == primary_epoch_;
         node.fresh_until_us = known ? position.fresh_until_us : 0;
         node.visible_lsn = known && position.timeline != 0 ? std::max(position.lsn, position.replayed_lsn) : 0;
+        node.held_lsn = known ? std::max({node.held_lsn, position.lsn, position.received_lsn}) : node.held_lsn;
         node.confirmed_until_us = known ? position.confirmed_until_us : 0;
         node.proven_lag_us = known ? position.proven_lag_us : -1;
         node.delay_us = known ? position.delay_us : -1;

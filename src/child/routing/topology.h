@@ -45,6 +45,7 @@ struct RoutingNode {
     ServerIds servers = {};         // the standbys for which the position holds; see NodePosition
     int64_t confirmed_until_us = 0; // for this field and the next, see NodePosition
     int64_t proven_lag_us = -1;
+    uint64_t held_lsn = 0; // the most WAL that the standby was seen to have under the current or last primary
 
     // Whether a read on this node may reach a server other than `server`, the low 16 bits of a server id (0: unknown).
     bool may_reach_other_than(uint16_t server) const {
@@ -57,6 +58,11 @@ struct RoutingNode {
                (server == 0 && !many_servers && !servers.has_several());
     }
 };
+
+// A set of nodes. Several indexes share a bit, so a set may seem to have more nodes than were added.
+using NodeBits = uint16_t;
+inline constexpr NodeBits kAllNodeBits = UINT16_MAX;
+constexpr NodeBits bit_of_node(int index) { return static_cast<NodeBits>(1U << static_cast<unsigned>(index) % 16); }
 
 class Topology {
   public:
@@ -85,6 +91,13 @@ class Topology {
     uint64_t nodes_generation() const { return nodes_generation_; }
     // The timeline of the current or last primary, or 0 if unknown.
     uint32_t timeline() const { return timeline_; }
+    // Counts how often another server has become the primary, except by a switchover or restart of pgbalancer's own.
+    uint16_t primary_losses() const { return primary_losses_; }
+    // The nodes that may have shown commits which the primary lacks, since primary_losses() was `losses`.
+    NodeBits nodes_ahead_since(uint16_t losses) const {
+        const auto count = static_cast<uint16_t>(primary_losses_ - losses);
+        return count == 0 ? NodeBits{0} : count == 1 ? ahead_at_loss_ : kAllNodeBits;
+    }
     int size() const { return static_cast<int>(nodes_.size()); }
     const RoutingNode &operator[](int index) const { return nodes_[static_cast<size_t>(index)]; }
     // Returns the index of the node with this id, or -1 if there is none.
@@ -116,13 +129,20 @@ class Topology {
 
   private:
     void read_nodes(const SharedState &shared, const Config &config);
+    void follow_primary(const SharedState &shared, bool is_switchover);
     void read_positions(const SharedState &shared);
     void compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary, int64_t reload_us);
 
     std::vector<RoutingNode> nodes_;
     uint64_t nodes_generation_ = ~uint64_t{0};
     uint64_t positions_generation_ = ~uint64_t{0};
-    uint64_t primary_epoch_ = 0; // NodeSnapshot::epoch of the primary
+    uint64_t primary_epoch_ = 0;  // NodeSnapshot::epoch of the primary
+    uint64_t primary_server_ = 0; // NodeSnapshot::server of the current or last primary
+    uint32_t primary_moves_ = 0;
+    uint16_t primary_losses_ = 0;
+    NodeBits ahead_at_loss_ = 0;
+    bool is_switching_over_ = false;  // kHoldSwitchover at the last refresh()
+    bool is_restart_planned_ = false; // kHoldRestart was set since the primary's server last changed
     uint32_t version_ = 0;
     uint32_t timeline_ = 0;
     int primary_ = -1;

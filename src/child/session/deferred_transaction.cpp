@@ -17,9 +17,11 @@ char DeferredTransaction::status() const {
     }
 }
 
-void DeferredTransaction::begin(PreparedStatementRef with) {
+void DeferredTransaction::begin(PreparedStatementRef with, uint16_t primary_losses) {
     state_ = State::deferred;
     queried_ = false;
+    read_nodes_ = 0;
+    primary_losses_ = primary_losses;
     lost_primary_ = -1;
     begin_ = std::move(with);
 }
@@ -53,6 +55,7 @@ DeferredTransaction::Answer DeferredTransaction::on_command(const Classification
     if (ends && failed() && begin_) {
         state_ = State::deferred;
         queried_ = false;
+        read_nodes_ = 0;
         return Answer::rolled_back;
     }
     if (deferred()) {
@@ -133,7 +136,7 @@ bool DeferredTransaction::run_command(Session &session, const StatementRef &stat
         if (!can_defer(session, what, text)) {
             return false;
         }
-        begin(intern_statement(session, text, std::string_view("\0\0", 2)));
+        begin(intern_statement(session, text, std::string_view("\0\0", 2)), session.worker.topology().primary_losses());
         append_command_complete(out, starts_transaction(text) ? "START TRANSACTION" : "BEGIN");
         return true;
     }
@@ -227,6 +230,23 @@ void DeferredTransaction::fail_on_server(Session &session) {
     });
 }
 
+// Loses the transaction if the new primary may lack a commit that the transaction has read. A write that follows from
+// such a read would otherwise be committed. Called before a message is handled.
+void DeferredTransaction::check_reads(Session &session) {
+    if (session.node_choice.is_read()) {
+        return; // the running read ends first
+    }
+    const Topology &nodes = session.worker.topology();
+    const NodeBits ahead = nodes.nodes_ahead_since(std::exchange(primary_losses_, nodes.primary_losses()));
+    if (!begin_ || (read_nodes_ & ahead) == 0) {
+        return;
+    }
+    session.end_lease(Session::LeaseEnd::abandoned); // the message may have waited for the new primary
+    session.node_choice.end();
+    state_ = deferred() ? State::lost : State::failed_here;
+    begin_ = {};
+}
+
 void DeferredTransaction::carry(StateArchive &archive, Session &session) {
     archive.choice(1, state_,
                    {State::none, State::deferred, State::failed, State::failed_here, State::lost, State::lost_batch,
@@ -247,7 +267,11 @@ void DeferredTransaction::carry(StateArchive &archive, Session &session) {
     if (archive.is_restoring() && !rest.empty()) {
         keep_rest_of_result(std::string(rest));
     }
-    archive.require(begin_ || !(deferred() || has_savepoint()));
+    if (archive.is_restoring()) { // nodes may have other indexes now, and each worker has its own count
+        read_nodes_ = queried_ ? kAllNodeBits : NodeBits{0};
+        primary_losses_ = session.worker.topology().primary_losses();
+    }
+    archive.require(begin_ || !deferred());
 }
 
 } // namespace pgbalancer

@@ -2,7 +2,8 @@
 //
 // pgbalancer answers BEGIN itself, and sends it with the first statement that needs a server. Until then, reads may run
 // on a standby. If such a read fails, or a server is lost with its transaction, the client's transaction stays failed
-// until the client ends it.
+// until the client ends it. The transaction is lost too if the primary is replaced by one that may lack what it has
+// read.
 #pragma once
 
 #include "child/routing/router.h"
@@ -62,13 +63,17 @@ class DeferredTransaction {
     // Returns the BEGIN statement, or null if it is no longer known.
     const PreparedStatementRef &begun_with() const { return begin_; }
 
-    void begin(PreparedStatementRef with);
+    void begin(PreparedStatementRef with, uint16_t primary_losses = 0); // see Topology::primary_losses()
     // Decides how to answer a command, and updates the state. Call only while there is a deferred transaction.
     [[nodiscard]] Answer on_command(const Classification &what, std::string_view text);
     // `bound` is true if the client bound the last command to the unnamed portal, and false if it came as a Query.
     void note_bound(bool bound) { bound_ = bound; }
     // Notes a read on a standby. `queries` means that the read takes a snapshot.
     void note_read(bool queries) { queried_ = queried_ || queries; }
+    // Notes that the node has answered a request of the transaction.
+    void note_answer_of(int node) { read_nodes_ |= queried_ ? bit_of_node(node) : NodeBits{0}; }
+    // Whether a primary was lost since the transaction began, or since check_reads().
+    bool must_check_reads(const Topology &nodes) const { return !none() && primary_losses_ != nodes.primary_losses(); }
 
     // Null unless a statement that sets locally has been routed to a standby.
     LocalSettings *local_settings() const { return kept_ && kept_->local ? &*kept_->local : nullptr; }
@@ -122,6 +127,7 @@ class DeferredTransaction {
     bool answer_query(Session &session, const StatementRef &statement, std::string_view text);
     void send_begin(Session &session);
     void fail_on_server(Session &session);
+    [[gnu::cold]] void check_reads(Session &session);
 
   private:
     // Few transactions have any of this, and one pointer keeps an idle session small.
@@ -131,11 +137,13 @@ class DeferredTransaction {
     };
     Kept &make_kept();
     void drop_rest_of_result();
-    bool has_savepoint() const { return local_settings() != nullptr && local_settings()->has_savepoint(); }
+    bool has_savepoint() const { return begin_ && local_settings() != nullptr && local_settings()->has_savepoint(); }
 
     PreparedStatementRef begin_;
     std::shared_ptr<Kept> kept_; // shared with the copy of the transaction in LeaseMemory
     int16_t lost_primary_ = -1;
+    NodeBits read_nodes_ = 0; // the nodes whose rows the client has received
+    uint16_t primary_losses_ = 0;
     State state_ = State::none;
     bool queried_ = false;
     bool bound_ = false;

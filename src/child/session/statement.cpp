@@ -156,6 +156,9 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
         }
         return 0;
     }
+    if (transaction.must_check_reads(worker.topology())) [[unlikely]] {
+        transaction.check_reads(*this);
+    }
     if (errors.any() || transaction.refuses()) {
         if (const auto taken = errors.on_message(*this, header, data)) {
             return *taken;
