@@ -104,4 +104,11 @@ bool NodeTags::is_true(std::string_view name) const {
     return std::ranges::find(list_, NodeTag{.name = std::string(name), .value = true}) != list_.end();
 }
 
+bool is_tracked_setting(std::string_view name, std::span<const std::string> extra) {
+    static constexpr std::string_view kAlways[] = {"application_name", "client_encoding", "DateStyle",
+                                                   "standard_conforming_strings", "TimeZone"};
+    const auto matches = [name](std::string_view one) { return equals_ignoring_case(one, name); };
+    return std::ranges::any_of(kAlways, matches) || std::ranges::any_of(extra, matches);
+}
+
 } // namespace pgbalancer

@@ -662,7 +662,11 @@ constexpr Parameter kTable[] = {
      "A later SET application_name removes the address. pgbalancer runs an extra query whenever a server connection passes to another "
      "client. In session mode, each login opens a new server connection, except with pgbouncer_pools. A change affects only new clients."},
     {"ignore_startup_parameters", behaviour, ListType{&Config::ignore_startup_parameters, ListKind::names}, kReload,
-     "Settings that pgbalancer ignores if a client sends them at login."},
+     "Settings that pgbalancer ignores if a client sends them at login.",
+     "The name options stands for all settings in that startup parameter, except application_name, client_encoding, DateStyle, "
+     "standard_conforming_strings, TimeZone and those in track_extra_parameters."},
+    {"track_extra_parameters", behaviour, ListType{&Config::track_extra_parameters, ListKind::names}, kReload,
+     "Further settings in a client's startup parameter options that apply even if ignore_startup_parameters lists options."},
     {"disable_pqexec", behaviour, BoolType{&Config::disable_pqexec}, kGuardedRestart,
      "Refuses the simple query protocol, in which one message can hold several statements."},
     {"max_packet_size", behaviour, IntType{&Config::max_packet_size, 1, INT32_MAX}, kReload,

@@ -116,7 +116,7 @@ constexpr PgbouncerKey kKeys[] = {
     {"tcp_keepintvl", integer, "0", "tcp_keepalives_interval"},
     {"tcp_socket_buffer", integer, "0"},
     {"tcp_user_timeout", integer, "0", "tcp_user_timeout"},
-    {"track_extra_parameters", text, "IntervalStyle", "", kFixed},
+    {"track_extra_parameters", words, "IntervalStyle", "track_extra_parameters", kFixed},
     {"transaction_timeout", seconds, "0", "transaction_timeout"},
     {"unix_socket_dir", text, "/tmp", "unix_socket_directories", kFixed},
     {"unix_socket_group", text, "", "unix_socket_group", kFixed},
@@ -242,8 +242,14 @@ std::string local_number(const PgbouncerKey &key, double number, const Pgbouncer
 }
 
 // Likewise.
-std::string local_text(const PgbouncerKey &key, const std::string &value) {
+std::string local_text(const PgbouncerKey &key, const std::string &value, const PgbouncerValues &values) {
     const std::string_view name = key.name;
+    if (name == "ignore_startup_parameters") { // pgbouncer applies a tracked setting even if this list has it
+        std::vector<std::string> ignored = words_of(value);
+        const std::vector<std::string> extra = words_of(values.value("track_extra_parameters"));
+        std::erase_if(ignored, [&extra](const std::string &setting) { return is_tracked_setting(setting, extra); });
+        return list_text(ignored);
+    }
     if (name == "auth_type") {
         return is_one_of(value, {"plain"}) ? "password" : is_one_of(value, {"hba"}) ? "md5" : value;
     }
@@ -350,7 +356,7 @@ std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues 
     std::vector<Setting> settings;
     if (!key.local_name.empty()) {
         settings.push_back({.name = std::string(key.local_name),
-                            .value = is_number ? local_number(key, *number, values) : local_text(key, value),
+                            .value = is_number ? local_number(key, *number, values) : local_text(key, value, values),
                             .line = line});
     }
     if (key.name == "auth_type") {

@@ -180,7 +180,8 @@ Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rule
         return Outcome::more;
     }
     taken = *length;
-    auto first = read_first_packet(data.substr(0, *length), rules.config.ignore_startup_parameters);
+    auto first = read_first_packet(data.substr(0, *length), rules.config.ignore_startup_parameters,
+                                   rules.config.track_extra_parameters);
     if (!first) {
         return refuse(first.error().sqlstate, first.error().message);
     }

@@ -3,6 +3,7 @@
 #include "child/protocol/wire.h"
 #include "common/passwords.h"
 #include "common/text.h"
+#include "config/config.h"
 
 #include <algorithm>
 
@@ -98,12 +99,9 @@ template <class Names> bool has_setting_name(const Names &names, std::string_vie
     return std::ranges::any_of(names, [name](std::string_view one) { return equals_ignoring_case(one, name); });
 }
 
-// As in pgbouncer, these settings apply even if `options` is ignored.
-constexpr std::string_view kNeverIgnoredOptions[] = {
-    "application_name", "client_encoding", "datestyle", "intervalstyle", "standard_conforming_strings", "timezone"};
-
 Result<StartupMessage> read_startup_message(uint32_t version, std::string_view body,
-                                            std::span<const std::string> ignored) {
+                                            std::span<const std::string> ignored,
+                                            std::span<const std::string> tracked) {
     StartupMessage out;
     out.minor = static_cast<uint16_t>(version & 0xffff);
     FieldReader fields(body);
@@ -131,7 +129,7 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
             return options.error();
         }
         if (has_setting_name(ignored, "options")) {
-            std::erase_if(*options, [](const auto &one) { return !has_setting_name(kNeverIgnoredOptions, one.first); });
+            std::erase_if(*options, [tracked](const auto &one) { return !is_tracked_setting(one.first, tracked); });
         }
         // PostgreSQL applies `options` before the packet's other settings, so the latter win.
         out.settings.insert(out.settings.begin(), options->begin(), options->end());
@@ -197,7 +195,8 @@ Result<uint32_t> startup_length(std::string_view bytes) {
     return length;
 }
 
-Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const std::string> ignored) {
+Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const std::string> ignored,
+                                      std::span<const std::string> tracked) {
     const uint32_t code = read_u32(packet.data() + 4);
     const std::string_view body = packet.substr(8);
     if (code == kCancelRequestCode) {
@@ -213,7 +212,7 @@ Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const s
     if (code >> 16 != 3) {
         return unsupported_protocol(code);
     }
-    auto message = read_startup_message(code, body, ignored);
+    auto message = read_startup_message(code, body, ignored, tracked);
     if (!message) {
         return message.error();
     }

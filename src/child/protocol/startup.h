@@ -69,7 +69,9 @@ inline constexpr std::string_view kProxyHeader = "received a PROXY protocol head
 // Checks and returns the packet's length, which includes the length word. `bytes` must hold at least 4 bytes.
 Result<uint32_t> startup_length(std::string_view bytes);
 // Reads a whole packet, length word included. `ignored` is ignore_startup_parameters: these settings are dropped.
-Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const std::string> ignored = {});
+// `tracked` is track_extra_parameters.
+Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const std::string> ignored = {},
+                                      std::span<const std::string> tracked = {});
 Error unsupported_protocol(uint32_t version);
 // Splits `options` as PostgreSQL does (pg_split_opts: blanks separate, a backslash escapes) and reads
 // "-c name=value", "--name=value" and the switches that stand for a setting, such as "-e". Anything else is an error:

@@ -17,6 +17,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -330,6 +331,7 @@ struct Config {
 
     // Clients
     std::vector<std::string> ignore_startup_parameters;
+    std::vector<std::string> track_extra_parameters{"IntervalStyle"};
     bool disable_pqexec = false;
     int max_packet_size = INT32_MAX;                // bytes of one message from or to a client, with its header
     std::string login_notify_message;               // empty = none
@@ -630,6 +632,9 @@ struct Config {
     // A witness only votes, and accepts no clients.
     bool is_witness() const { return use_watchdog && own_peer() != nullptr && own_peer()->witness; }
 };
+
+// Whether pgbouncer applies this setting of a startup packet. `extra` is track_extra_parameters.
+bool is_tracked_setting(std::string_view name, std::span<const std::string> extra);
 
 // Returns the log settings for log_configure(), which a process calls at its start and after a reload. In the
 // foreground, log_keep_standard_error() overrides the destination.

@@ -366,6 +366,22 @@ def test_startup_settings_apply_unless_they_are_ignored(make_bouncer):
         assert connection.execute("SHOW timezone").fetchone() == ("Asia/Tokyo",)
 
 
+def test_tracked_settings_apply_even_if_they_are_listed_as_ignored(make_either):
+    bouncer = make_either(ignore_startup_parameters="TimeZone,application_name,DateStyle,extra_float_digits")
+    with RawClient(bouncer) as client:
+        client.start(TimeZone="America/New_York", application_name="billing", DateStyle="German", extra_float_digits="2")
+        assert client.value("SELECT timestamptz '2027-01-01 02:00+00'::date") == "31.12.2026"
+        assert [client.value(f"SHOW {name}") for name in ("application_name", "extra_float_digits")] == ["billing", "1"]
+
+
+@pytest.mark.parametrize("listed", ["search_path,IntervalStyle", "options"])
+def test_track_extra_parameters_names_the_other_settings_that_are_never_ignored(make_bouncer, listed):
+    bouncer = make_bouncer(ignore_startup_parameters=listed, track_extra_parameters="search_path")
+    with RawClient(bouncer) as client:
+        client.start(options="-c search_path=shop -c IntervalStyle=iso_8601")
+        assert [client.value(f"SHOW {name}") for name in ("search_path", "IntervalStyle")] == ["shop", "postgres"]
+
+
 def test_clients_log_in_at_every_worker_while_their_pool_is_full(make_either):
     bouncer = make_either(pool_mode="session", default_pool_size=1, workers=4)
     with contextlib.ExitStack() as stack:
