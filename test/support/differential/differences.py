@@ -113,6 +113,8 @@ def difference(conversation: Conversation, got: Outcome, expected: Outcome) -> D
         theirs = expected.replies[number] if number < len(expected.replies) else []
         if not is_equivalent(ours, theirs):
             return Difference(number, f"{step}\n  got      {ours}\n  expected {theirs}", _kind(ours, theirs))
+        if (ours := got.locks.get(number)) != (theirs := expected.locks.get(number)):
+            return Difference(number, f"locks after {step}\n  got      {ours}\n  expected {theirs}", ("locks",))
     for what in ("notifications", "parameters"):
         for who, theirs in getattr(expected, what).items():
             ours = getattr(got, what).get(who)

@@ -2,6 +2,9 @@
 
 import contextlib
 
+import psycopg
+
+from ..locks import lasting_locks
 from ..postgres import PostgresCluster
 from ..raw_client import connected
 from ..rest_client import RestClient
@@ -9,6 +12,7 @@ from ..waiting import await_condition
 from . import schema
 from .differences import Difference, difference
 from .generator import Generator
+from .operations import Operations
 from .runner import hold
 from .shrinking import shrink
 from .standbys import Standbys
@@ -22,22 +26,34 @@ class OutcomeDiffers(AssertionError):
 
 
 class Differential:
-    """`expected`: the server and the database that are right; `got`: pgbalancer and a database of its cluster."""
+    """`direct`: the database for conversations with the primary; `through`: pgbalancer and another database of its cluster.
+    `operations`: the names of the Operations that each conversation gets.
+    """
 
-    def __init__(self, cluster: PostgresCluster, direct: tuple, through: tuple, shared: bool):
-        self._direct, self._through, self._shared = direct, through, shared
-        self._names = [dbname for _, dbname in (direct, through)]
-        self._primary = cluster.primary
+    def __init__(self, cluster: PostgresCluster, direct: str, through: tuple, shared: bool, operations: tuple[str, ...] = ()):
+        self._cluster, self._through, self._shared, self._operation_names = cluster, through, shared, operations
+        self._names = [direct, through[1]]
         self._renew = True
-        for _, dbname in (direct, through):
+        for dbname in self._names:
             self._make_anew(cluster.primary, dbname)
         cluster.primary.query("GRANT app TO other")
         self.standbys = Standbys(cluster, *through)
+        self.operations = Operations(cluster, through[0], self._names, self.standbys)
         self._ask_for_sequences()
+        self._observers: dict[tuple, psycopg.Connection] = {}
         self.statements = 0
 
     def close(self) -> None:
-        self.standbys.close()
+        for observer in self._observers.values():
+            observer.close()
+
+    @property
+    def _primary(self):
+        return self._cluster.primary
+
+    @property
+    def _direct(self) -> tuple:
+        return self._primary, self._names[0]
 
     def run(self, seed: str, statements: int, shrink_seconds: float, most: int = 1) -> None:
         """Raises OutcomeDiffers with the seeds of the conversations that differ and what is left of them, when all has been said or
@@ -46,7 +62,7 @@ class Differential:
         number, differing = 0, []
         while self.statements < statements and len(differing) < most:
             name = f"{seed}.{number}"
-            conversation = Generator(name, self._shared).conversation(_STEPS)
+            conversation = Generator(name, self._shared, self._operation_names).conversation(_STEPS)
             found = self.compare(conversation)
             if found is not None:
                 left = self.smallest(conversation, found, shrink_seconds)
@@ -61,11 +77,11 @@ class Differential:
         self._prepare(*self._through)
         self._prepare(*self._direct)
         self._renew = conversation.ddl
-        expected = hold(*self._direct, conversation, timeout=timeout)
+        expected = hold(*self._direct, conversation, self._locks, timeout=timeout)
         self.standbys.catch_up()
         # A read on a standby waits for a lock only when that standby has replayed the lock (doc/ROUTING.md, "Known limits").
         locked = [n for n, replies in enumerate(expected.replies) if any(m.kind == b"E" and m.sqlstate == "55P03" for m in replies)]
-        got = hold(*self._through, conversation, self.standbys.happen, timeout, self._print_waits, rest_before=locked)
+        got = hold(*self._through, conversation, self._locks, self.operations.happen, timeout, self._print_waits, rest_before=locked)
         return difference(conversation, got, expected) or self._different_rows(conversation)
 
     def smallest(self, conversation: Conversation, found: Difference, seconds: float) -> str:
@@ -79,6 +95,12 @@ class Differential:
         again = self.compare(left)
         how = again.words if again else "no difference this time: it depends on timing"
         return f"What is left of it:\n{left}\n\nand its difference:\n{how}"
+
+    def _locks(self, dbname: str) -> list:
+        key = self._primary.port, self.operations.done["switchover"], dbname
+        if key not in self._observers:
+            self._observers[key] = self._primary.connect(dbname=dbname)
+        return lasting_locks(self._observers[key])
 
     def _print_waits(self) -> None:
         """A missing reply can rarely be reproduced, so the report of a failure shows what was waiting."""

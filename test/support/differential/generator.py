@@ -10,14 +10,16 @@ from .steps import Conversation, Event, Part, Step
 # How often a family is drawn. A conversation adds to one or two of them, so that conversations differ in character.
 _WEIGHTS = {
     "read": 30, "constant": 12, "shown": 6, "write": 16, "unsafe": 7, "error": 5, "setting": 3, "session": 3,
-    "temporary": 1, "sequence": 0, "ddl": 0, "alone": 1,
+    "temporary": 1, "sequence": 0, "ddl": 0, "alone": 1, "locking": 3, "custom": 0,
 }  # fmt: skip
 _CHARACTERS = [{}, {"session": 15}, {"temporary": 20}, {"sequence": 15}, {"setting": 15}, {"ddl": 25}, {"error": 15},
-               {"shown": 20, "setting": 10}, {"unsafe": 25}]  # fmt: skip
+               {"shown": 20, "setting": 10}, {"unsafe": 25}, {"sequence": 40, "custom": 40}]  # fmt: skip
 # Every other conversation is one of readers: little ties them to a server connection or opens a transaction there, and they give
 # standbys time to show what was written, so that much of what they ask is answered there.
 _READERS = {"read": 60, "constant": 20, "shown": 10, "write": 4, "unsafe": 1, "error": 2, "setting": 0, "session": 0,
-            "temporary": 0, "sequence": 0, "ddl": 0, "alone": 0}  # fmt: skip
+            "temporary": 0, "sequence": 0, "ddl": 0, "alone": 0, "locking": 2, "custom": 0}  # fmt: skip
+# A third of those are workers of a queue: they begin many transactions, and lock rows that no standby has yet.
+_WORKERS = _READERS | {"read": 20, "constant": 5, "shown": 0, "write": 20, "locking": 40}
 
 _STARTUP = [{}, {}, {}, {"application_name": "fuzz"}, {"work_mem": "7MB"}, {"DateStyle": "German"},
             {"options": "-c search_path=public -c TimeZone=Asia/Tokyo"}]  # fmt: skip
@@ -36,6 +38,8 @@ _RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
 # Conversations of readers have the characters there, and the others change the settings.
 _LEXICAL_SETTINGS = re.compile(r"standard_conforming_strings|client_encoding")
 _DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
+# A documented difference: a switchover disconnects listeners.
+_LISTENS = re.compile(r"\bLISTEN|listens")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
 
@@ -53,13 +57,15 @@ class _Session:
 
 
 class Generator:
-    """One conversation. `shared`: sessions read and write each other's rows."""
+    """One conversation. `shared`: sessions read and write each other's rows. `operations`: events that happen once each."""
 
-    def __init__(self, seed, shared: bool):
+    def __init__(self, seed, shared: bool, operations: tuple[str, ...] = ()):
+        self._operations = operations
         self._chance = random.Random(f"{seed} {shared}")
         self._shared = shared
         readers = self._chance.random() < 0.5
-        self._weights = _READERS if readers else _WEIGHTS | self._chance.choice(_CHARACTERS)
+        self._workers = readers and self._chance.random() < 1 / 3
+        self._weights = _WORKERS if self._workers else _READERS if readers else _WEIGHTS | self._chance.choice(_CHARACTERS)
         self._readers = readers
         self._wrote = False  # since the last rest
         names = SESSIONS[: self._chance.randint(1, len(SESSIONS))]
@@ -75,16 +81,18 @@ class Generator:
         session = chance.choice(self._sessions)
         while len(taken) < steps:
             if self._readers and self._wrote and chance.random() < 0.5:
-                taken.append(Event("rest"))
+                taken.append(Event("stall" if self._workers else "rest"))
                 self._wrote = False
             elif chance.random() < 0.06:
-                taken.append(Event(chance.choice(["rest", "rest", "pause", "resume"])))
+                taken.append(Event(chance.choice(["rest", "rest", "pause", "resume", "stall"])))
             if chance.random() < 0.5:
                 session = chance.choice(self._sessions)
             (form,) = chance.choices(list(self._forms), self._forms.values())
             parts = form(session)
             if parts:
                 taken.append(Step(session.who, tuple(parts)))
+        for what in self._operations:
+            taken.insert(chance.randrange(steps // 8, steps // 2), Event(what))
         # Once a session of a pool has asked for lastval(), others are tied to their connections when they insert.
         user = {"user": "other"} if self._weights["sequence"] else {}
         parameters = {session.who: session.parameters | user for session in self._sessions}
@@ -101,6 +109,7 @@ class Generator:
             refused = refused or session.prepared and _HIDES_PERMANENT.search(text)
             refused = refused or session.has_reset_path and "SET TRANSACTION" in text
             refused = refused or self._readers and _LEXICAL_SETTINGS.search(text)
+            refused = refused or self._operations and _LISTENS.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))
                 session.has_reset_path |= "options" in session.parameters and bool(_RESETS_PATH.search(text))
@@ -113,7 +122,7 @@ class Generator:
                 return self._end(session)
             if chance.random() < (0.05 if self._readers else 0.2):
                 return self._draw(session, "inside")
-        elif chance.random() < (0.12 if alone or not self._readers else 0.01):
+        elif chance.random() < (0.5 if alone and self._workers else 0.12 if alone or not self._readers else 0.01):
             session.in_transaction = True
             return self._draw(session, "begin")
         elif chance.random() < 0.02:

@@ -14,20 +14,22 @@ CLOSED, SILENT = Message(b"<", b""), Message(b"?", b"")
 class Outcome(NamedTuple):
     """`replies` per step; a connection that was closed ends with CLOSED, one that said nothing in time with SILENT, and then
     nobody says more. `notifications` per session, in their order: when exactly they come is nobody's promise.
-    `parameters`: what each session was last told of its settings.
+    `parameters`: what each session was last told of its settings. `locks` per step: what the open transactions hold after it.
     """
 
     replies: list[list[Message]]
     notifications: dict[str, list[Message]]
     parameters: dict[str, dict[str, str]]
+    locks: dict[int, list]
 
 
-def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: float = 10, on_silence=lambda: None,
+def hold(target, dbname: str, conversation: Conversation, locks, happen=None, timeout: float = 10, on_silence=lambda: None,
          rest_before=()) -> Outcome:
-    """`happen(what)` makes an event happen; without it there are none. `rest_before` has the numbers of steps that get an extra
-    event `rest`. Sessions leave as the conversation leaves them, but are read to the end first.
+    """`locks(dbname)` lists the locks. `happen(what)` makes an event happen, and gets None after each step; without it there are no
+    events. `rest_before` has the numbers of steps that get an extra event `rest`. Sessions leave as the conversation leaves them, but
+    are read to the end first.
     """
-    outcome = Outcome([], {}, {})
+    outcome = Outcome([], {}, {}, {})
     with contextlib.ExitStack() as stack:
         clients: dict[str, RawClient] = {}
         for number, step in enumerate(conversation.steps):
@@ -47,6 +49,9 @@ def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: 
             if messages[-1] == SILENT:
                 on_silence()
                 break
+            outcome.locks[number] = locks(dbname)
+            if happen:
+                happen(None)
         for who, client in clients.items():
             outcome.parameters[who] = dict(client.parameters)
             outcome.notifications[who] += _late_notifications(client)

@@ -13,6 +13,12 @@ CREATE SEQUENCE {who}_sequence;
 CREATE VIEW {who}_view AS SELECT id, n * 2 AS n, t FROM {who}_items WHERE n % 2 = 0;
 CREATE VIEW {who}_view_of_unlogged AS SELECT id, n FROM {who}_unlogged;
 CREATE VIEW {who}_view_of_writer AS SELECT id, scribble('{who}_serials', id) > 0 AS written FROM {who}_items WHERE id < 3 ORDER BY id;
+CREATE VIEW {who}_next AS SELECT id FROM {who}_items ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED;
+CREATE VIEW {who}_view_of_next AS SELECT id, n FROM {who}_next JOIN {who}_items USING (id);
+CREATE FUNCTION {who}_shared(int) RETURNS SETOF int LANGUAGE sql STABLE AS 'SELECT n FROM {who}_items WHERE id = $1 FOR SHARE';
+CREATE TABLE {who}_guarded AS SELECT generate_series(1, 3) AS id;
+ALTER TABLE {who}_guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY held ON {who}_guarded USING (id IN (SELECT id FROM {who}_items WHERE id < 3 FOR KEY SHARE));
 CREATE FUNCTION {who}_note() RETURNS trigger LANGUAGE plpgsql AS $$
   BEGIN INSERT INTO {who}_log (what) VALUES (TG_OP || ' ' || COALESCE(NEW.n, 0)); RETURN NEW; END $$;
 CREATE TRIGGER note BEFORE INSERT OR UPDATE ON {who}_logged FOR EACH ROW EXECUTE FUNCTION {who}_note();
@@ -28,6 +34,7 @@ CREATE FUNCTION constant(int) RETURNS int LANGUAGE sql STABLE AS 'SELECT n FROM 
 CREATE FUNCTION count_of(text) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
   DECLARE r bigint; BEGIN EXECUTE format('SELECT count(*) FROM %I', $1) INTO r; RETURN r; END $$;
 CREATE FUNCTION shown(text) RETURNS text LANGUAGE plpgsql STABLE AS 'BEGIN RETURN current_setting($1); END';
+CREATE FUNCTION claims(int) RETURNS boolean LANGUAGE sql STABLE AS 'SELECT pg_try_advisory_xact_lock($1)';
 CREATE FUNCTION tells(int) RETURNS int LANGUAGE plpgsql STABLE AS $$ BEGIN RAISE NOTICE 'told %', $1; RETURN $1; END $$;
 CREATE FUNCTION fails_above(int) RETURNS int LANGUAGE plpgsql STABLE AS $$
   BEGIN IF $1 > 5 THEN RAISE 'too much: %', $1 USING ERRCODE = 'P0042', DETAIL = 'five', HINT = 'less'; END IF; RETURN $1; END $$;

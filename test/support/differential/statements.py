@@ -92,6 +92,23 @@ FAMILIES = {
         DO $$ BEGIN PERFORM scribble('{serials}', {v}); END $$
         DO $$ BEGIN PERFORM 1 / {zero}; END $$
     """,
+    # The names vary, because a statement that a standby has refused once stays on the primary, whatever the catalog says.
+    "locking": """
+        SELECT id AS c{v} FROM {next}
+        SELECT id, n AS c{v} FROM {view_of_next}
+        SELECT * FROM {shared}({i}) c{v}
+        SELECT id AS c{v} FROM {guarded} ORDER BY id
+        SELECT claims(id) FROM {items} WHERE id = {key}
+    """,
+    "custom": """
+        SET app.tenant = '{v}'
+        SET app.tenant = '{v}'
+        RESET app.tenant
+        RESET ALL
+        DISCARD ALL
+        SHOW app.tenant
+        SELECT current_setting('app.tenant', true)
+    """,
     "alone": """
         SELECT sly('{serials}', {v})
         SELECT sly_next('{own}_sequence')

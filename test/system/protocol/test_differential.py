@@ -14,6 +14,7 @@ from support.balancer import PgBalancer
 from support.differential.differences import is_equivalent
 from support.differential.fuzzing import Differential
 from support.differential.steps import Conversation, Event, Part, Step
+from support.moving_cluster import ADMIN, MovingCluster, data_directories, installed
 from support.postgres import PostgresCluster
 
 pytestmark = pytest.mark.pooler_only
@@ -43,11 +44,25 @@ def differential(trio, session_directory):
             direct = stack.enter_context(trio.database(f"direct_{name}"))
             balancer = PgBalancer(session_directory, trio, **_COMMON | CONFIGURATIONS[name])
             stack.callback(balancer.stop)
-            made = Differential(trio, (trio.primary, direct), (balancer, through), shared=name == "global")
+            made = Differential(trio, direct, (balancer, through), shared=name == "global")
             stack.callback(made.close)
             return made
 
         yield make
+
+
+@pytest.fixture
+def with_operations(session_directory, stack):
+    """Each conversation has a switchover and an upgrade."""
+    cluster = MovingCluster(session_directory, autovacuum="off", lock_timeout="50ms")
+    stack.callback(cluster.stop)
+    for dbname in "direct", "through":
+        cluster.primary.query(f"CREATE DATABASE {dbname} OWNER app")
+    means = ADMIN | data_directories(cluster) | {"demote_command": installed("demote_command")}
+    balancer = PgBalancer(session_directory, cluster, **_COMMON | means | {"num_init_children": 2})
+    stack.callback(balancer.stop)
+    made = Differential(cluster, "direct", (balancer, "through"), shared=True, operations=("switchover", "upgrade"))
+    return stack.enter_context(contextlib.closing(made))
 
 
 def _fuzz(made: Differential, statements: int, shrink_seconds: float, seed: str, most: int = 1) -> None:
@@ -124,3 +139,16 @@ def test_same_outcome(differential, configuration):
 @pytest.mark.timeout(7200)
 def test_same_outcome_long(differential, configuration):
     _fuzz(differential(configuration), 110_000, 60, str(random.randrange(1 << 32)), most=10)
+
+
+@pytest.mark.timeout(300)
+def test_same_outcome_across_switchovers_and_upgrades(with_operations):
+    _fuzz(with_operations, 450, 60, "1")
+    assert set(with_operations.operations.done) == {"switchover", "upgrade"}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(7200)
+def test_same_outcome_across_switchovers_and_upgrades_long(with_operations):
+    _fuzz(with_operations, 15_000, 60, str(random.randrange(1 << 32)), most=10)
+    assert set(with_operations.operations.done) == {"switchover", "upgrade"}
