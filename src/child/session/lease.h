@@ -327,6 +327,7 @@ struct PendingWork {
     ParameterSetRef reported_before; // what the client was told before this transaction; see note_reported_change()
     bool may_hide_setting = false;   // a change was reported after a statement that may run unreadable code
     ProbeParts probe_parts;
+    std::vector<std::string> new_custom_names;   // custom settings that statements have named, and the session lacked
     std::vector<std::string> harmless_leftovers; // see ../settings/leftover_settings.h
     bool is_released = false;                    // the session gives up the connection, whatever has pinned it
     bool keeps_channels = false;                 // they cannot move to the listeners' shared connection

@@ -15,6 +15,24 @@ constexpr int kFirstVersionWithSettingGrants = 15;
 
 void on_probed(Session &session, OwnAnswer &answer);
 
+// Returns the custom settings that the session may have made and emptied again without a probe in between, as while it
+// was pinned. They go on existing. A function's setting is taken for the session's own, unless it is a known leftover.
+std::vector<std::string> maybe_emptied_settings(Session &session) {
+    std::vector<std::string> names;
+    const Traces &traces = session.this_lease.traces;
+    if (session.this_lease.own_query.settings() != ProbedSettings::all || !traces.ever_had(kSetsSetting | kResets)) {
+        return names;
+    }
+    const bool may_be_hidden = traces.ever_had(kOpaque) && traces.ever_had(kResets);
+    const auto may_be_own = [&](const std::string &name) {
+        return session.settings.now()->find(name) == nullptr &&
+               (std::ranges::count(session.this_lease.make_pending().new_custom_names, name) != 0 ||
+                (may_be_hidden && std::ranges::count(session.server()->connection_settings().custom(), name) == 0));
+    };
+    std::ranges::copy_if(session.database().custom_settings, std::back_inserter(names), may_be_own);
+    return names;
+}
+
 void send_probe(Session &session) {
     ServerConnection &server = *session.server();
     const ProbeRequest question{.custom_settings = session.database().custom_settings,
@@ -24,7 +42,8 @@ void send_probe(Session &session) {
                                 .watched = session.pool()->watched_settings(),
                                 .parts = &session.this_lease.make_pending().probe_parts,
                                 .has_setting_grants = server.major_version() >= kFirstVersionWithSettingGrants,
-                                .has_temp_schema = server.connection_settings().has_temp_schema()};
+                                .has_temp_schema = server.connection_settings().has_temp_schema(),
+                                .maybe_emptied = maybe_emptied_settings(session)};
     const std::string sql = probe_query(question);
     if (question.is_one_statement() && !session.pool()->is_behind_pooler()) {
         run_own_query(session, {.batch = {{session.worker.own_statement(sql)}}, .purpose = Purpose::probe}, on_probed);

@@ -70,6 +70,7 @@ void Lease::carry(StateArchive &archive) {
         archive.field(3, work.keeps_channels);
         archive.field(4, work.is_released);
         archive.field(5, work.harmless_leftovers);
+        archive.field(6, work.new_custom_names);
         if (archive.is_restoring()) {
             work.code_statements.add_unknown();
         }

@@ -154,8 +154,11 @@ void note_custom_settings(Session &session, std::vector<std::string> names, cons
         if (session.pins() != kNotPinned || session.server()->connection_settings().distrusts_settings()) {
             session.server()->note_custom_setting(name); // there may be no later probe to record this name
         }
-        if (is_foreign_name(session, name) || !session.database().add_custom_setting(std::move(name))) {
+        if (is_foreign_name(session, name) || !session.database().add_custom_setting(name)) {
             session.this_lease.traces.add(kPinSession);
+        } else if (std::vector<std::string> &named = session.this_lease.make_pending().new_custom_names;
+                   session.settings.now()->find(name) == nullptr && std::ranges::count(named, name) == 0) {
+            named.push_back(std::move(name));
         }
     }
 }

@@ -106,7 +106,12 @@ SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
             THEN false
             WHEN v OPERATOR(pg_catalog.<>) '' THEN true
             WHEN pg_catalog.set_config(n, NULL, true) OPERATOR(pg_catalog.<>) ''
-            THEN pg_catalog.set_config(n, '', true) IS NOT NULL END;)sql";
+            THEN pg_catalog.set_config(n, '', true) IS NOT NULL
+            ELSE false)sql";
+    for (const auto &name : question.maybe_emptied) {
+        sql += " OR n OPERATOR(pg_catalog.=) " + setting_name_literal(name);
+    }
+    sql += " END;";
 }
 
 std::string digest_query(const ProbeRequest &question) {

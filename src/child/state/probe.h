@@ -111,6 +111,8 @@ struct ProbeRequest {
     // Only then does the probe look for temporary objects, which needs pg_depend and so waits while that is locked.
     // Repeat a probe that was sent without this and finds ProbeResult::temp_schema.
     bool has_temp_schema = false;
+    // The custom settings that count even if they are empty. Any other empty one may be another session's leftover.
+    std::vector<std::string> maybe_emptied = {};
 
     // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {
