@@ -27,6 +27,9 @@ class OwedReplies {
     void expect(Reply reply, Purpose purpose = Purpose::client, uint32_t note = 0) {
         expected_.push({reply, purpose, note});
         open_batch_ = !ends_with_ready(reply);
+        if (!open_batch_ || ((reply == Reply::bind || reply == Reply::execute) && purpose != Purpose::literals)) {
+            has_portal_ = open_batch_;
+        }
         asked_to_flush_ = false;
         batch_ += open_batch_ ? 0 : 1;
     }
@@ -51,6 +54,8 @@ class OwedReplies {
     bool quiet() const { return expected_.empty() && !skipping_ && !open_batch_; }
     // True if extended-protocol messages were sent since the last Sync.
     bool open_batch() const { return open_batch_; }
+    // True if a Bind or an Execute is among these messages.
+    bool has_portal() const { return has_portal_; }
     // True if Flush was sent after the last message that expects a reply.
     bool asked_to_flush() const { return asked_to_flush_; }
     // True if replies are pending and will end with ReadyForQuery without more input from the client.
@@ -175,6 +180,7 @@ class OwedReplies {
     ReportedEnd reported_end_ = ReportedEnd::no;
     bool asked_to_flush_ = false;
     bool open_batch_ = false;
+    bool has_portal_ = false;
     bool skipping_ = false;
     bool copying_in_ = false;
     bool has_unowed_sync_ = false;

@@ -680,4 +680,33 @@ bool on_flush(Session &session, std::string_view message) {
     return true;
 }
 
+// Whether the session uses its connection only for a batch without Sync that has prepared, described or closed
+// statements, and is fully answered. asyncpg's prepare() leaves such a batch open for as long as the client is idle.
+bool has_only_prepared(const Session &session) {
+    const ServerConnection *server = session.server();
+    return server != nullptr && (server->open_batch() || session.pins() == kNotPinned) && !server->has_portal() &&
+           server->expected().empty() && server->transaction_status() == 'I' && session.transaction.none() &&
+           session.buffer.can_proceed() && session.buffer.empty() && session.buffer.rest() == 0 &&
+           !session.node_choice.is_read() && !session.options.has_open_changes();
+}
+
+// Ends such a batch on the server, so that the lease can end. Nothing has run, so the Sync commits nothing. The client
+// gets no ReadyForQuery; its batch goes on with the next message, perhaps on another connection.
+void end_preparing_batch(Session &session) {
+    if (session.server()->skipping()) {
+        session.server()->stop_skipping();
+        session.errors.skip_to_sync(true);
+    }
+    run_own_query(session, {}, [](Session &same, OwnAnswer &) {
+        same.end_wait(Wait::own_query);
+        same.this_lease.own_query.set_goal(OwnQuery::Goal::unpin);
+        if (same.relay('I')) {
+            release_ready(same);
+            deliver_cancel(same);
+        } else {
+            (void)same.this_lease.own_query.release(); // an earlier request of the pipeline needs a probe
+        }
+    });
+}
+
 } // namespace pgbalancer

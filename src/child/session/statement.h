@@ -49,6 +49,8 @@ bool on_close(Session &session, std::string_view message);
 bool has_pipelined_copy_data(const Session &session);
 bool on_sync(Session &session, std::string_view message);
 bool on_flush(Session &session, std::string_view message);
+bool has_only_prepared(const Session &session);
+void end_preparing_batch(Session &session);
 StatementReplay replay_for(Session &session); // call only during a lease
 // If the text was derived from an `original` statement, its literals mean what they mean there.
 PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types,

@@ -14,6 +14,8 @@ namespace {
 constexpr std::chrono::milliseconds kFlushAfter{500};
 // An incomplete batch is handled after this time. Drivers send a batch in one piece, so this client may await a reply.
 constexpr std::chrono::milliseconds kPartialBatchTimeout{100};
+// After this time, a client that has only prepared statements gives up its connection. Most send their Bind at once.
+constexpr std::chrono::milliseconds kKeptForBind{50};
 // When a statement has run this long without traffic, the session checks whether the client is still connected.
 constexpr std::chrono::milliseconds kCheckClientAfter{500};
 // A closing session gives up if the client reads none of the remaining output for this long.
@@ -227,6 +229,9 @@ void limit_idle_time(Session &session, int64_t now_ms) {
         // without a Sync or Flush, and the client may be waiting for that.
         session.buffer.cut();
         session.process_buffered();
+        session.update_interest();
+    } else if (has_only_prepared(session) && lasts(kKeptForBind)) {
+        end_preparing_batch(session);
         session.update_interest();
     } else if (awaits_client(session)) {
         const bool in_transaction = !session.transaction.none() ||

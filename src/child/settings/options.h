@@ -87,6 +87,8 @@ class PoolerOptions {
     const ClientOptions &now() const { return state_ ? state_->settings.now() : kDefaults; }
     void adopt(Session &session, const PoolerSettings &settings);
     bool can_move(bool in_transaction) const { return !in_transaction || !in_use(); }
+    // Whether the end of the transaction would settle a change, or close a portal that pgbalancer itself has bound.
+    bool has_open_changes() const { return state_ && (state_->settings.open() || state_->bound); }
     void carry(StateArchive &archive, Session &session); // to write, call only if in_use()
     void reset_all(Session &session);
     void end_transaction(Session &session, bool committed); // call only if in_use()
