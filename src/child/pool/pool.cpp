@@ -196,7 +196,7 @@ void Pools::give_back(ServerConnection &server) {
     }
     if (is_held(subpool)) {
         if (hold_.has(kHoldsToStop) && subpool.node == primary_) {
-            server.close(); // see close_idle_on_primary()
+            close_before_stop(server); // see close_idle_on_primary()
         } else if (subpool.pool->is_closed()) {
             retire(server, "pause mode");
         } else {

@@ -349,6 +349,8 @@ class Pools {
     bool refresh_database_holds();
     void release();
     void close_idle_on_primary();
+    void close_before_stop(ServerConnection &server);
+    void end_sequence_pins();
     void lose_undelivered();
     void avoid_silent_nodes(int64_t now_ms);
     void report_suspect(int node);

@@ -119,11 +119,32 @@ void Pools::refresh_hold() {
 
 // Closes the unused connections to a primary that is about to stop, because each server process slows the shutdown.
 void Pools::close_idle_on_primary() {
-    for_each_connection_to(primary_, [](ServerConnection &server) {
-        if (server.is_free() || server.runs_dispensable_query()) {
+    for_each_connection_to(primary_, [this](ServerConnection &server) {
+        if (server.is_free()) {
+            close_before_stop(server);
+        } else if (server.runs_dispensable_query() && server.sequence_state().owner() == 0) {
             server.close();
         }
     });
+}
+
+// Closes a free connection. If it has a session's sequence values, they are saved first, and the hold waits for that.
+void Pools::close_before_stop(ServerConnection &server) {
+    if (server.sequence_state().any() && server.pool().saves_sequences() && borrowers_.fetch_sequences(server)) {
+        std::erase(subpool_of(server).idle, &server);
+    } else {
+        server.close();
+    }
+}
+
+// A pinned session ends when its server stops, so no session may stay pinned only for its sequence values.
+void Pools::end_sequence_pins() {
+    for_each_connection_to(primary_, [](ServerConnection &server) {
+        if (is_pinned_and_idle(server)) {
+            (void)server.session()->end_sequence_pin(true);
+        }
+    });
+    flush_output();
 }
 
 void Pools::thaw() {
@@ -167,6 +188,9 @@ void Pools::release() {
 
 // Publishes which holds each server connection still delays. Idle pinned sessions delay none.
 void Pools::confirm_hold() {
+    if (hold_.has(kHoldsToStop)) {
+        end_sequence_pins();
+    }
     bool is_complete = true;
     for (uint32_t slot = 0; slot < worker_.shared().used_slots(worker_.index()); slot++) {
         ConnectionSlotShm &published = worker_.shared().connection(worker_.index(), static_cast<int>(slot));

@@ -518,18 +518,25 @@ uint32_t release_unproven_pin(Session &session, uint32_t effects) {
 
 // Whether the session is idle, is pinned only by sequence values, and can give up its connection. If saved values may
 // not be enough (needs_values_on_server()), the session must also have been silent for kSequenceKeptMs, which makes a
-// currval() unlikely. `urgent` skips that delay, because another session has waited too long.
+// currval() unlikely. `urgent` means that another session has waited too long, or that the connection will be closed.
+// That skips the delay, and the session's next request may already have arrived.
 bool SessionSequences::can_unpin(const Session &session, bool urgent) {
-    return session.pins() == kPinnedBySequence && session.phase() == Phase::ready && session.buffer.can_proceed() &&
-           session.server()->quiet() && session.server()->transaction_status() == 'I' &&
-           session.this_lease.traces.effects() == 0 && session.buffer.empty() && session.buffer.rest() == 0 &&
-           (urgent || !needs_values_on_server(session) ||
-            session.worker.now_ms() - session.activity_ms() >= kSequenceKeptMs);
+    if (session.pins() != kPinnedBySequence || session.phase() != Phase::ready || !session.server()->quiet() ||
+        session.server()->transaction_status() != 'I' || session.this_lease.traces.effects() != 0 ||
+        session.buffer.rest() != 0) {
+        return false;
+    }
+    if (urgent) {
+        return (session.buffer.waits() & ~(bit_of(Wait::hold) | bit_of(Wait::client))) == 0;
+    }
+    return session.buffer.can_proceed() && session.buffer.empty() &&
+           (!needs_values_on_server(session) || session.worker.now_ms() - session.activity_ms() >= kSequenceKeptMs);
 }
 
 // Ends a pin by sequence values. No probe ran during the pin, so other possible state is probed before the lease ends.
 void SessionSequences::unpin(Session &session) {
     session.set_pins(kNotPinned);
+    session.end_wait(Wait::hold); // the request waits again, in the pool's queue
     if ((session.this_lease.traces.earlier_effects() & kProbedEffects) == 0) {
         session.finish_lease();
         return;

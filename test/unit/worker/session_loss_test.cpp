@@ -724,7 +724,7 @@ SCENE_TEST(a_switchover_holds_writes_until_it_ends) {
 SCENE_TEST(an_idle_worker_confirms_a_hold_at_once) {
     Scene scene(config(), 2);
     SharedState &shared = scene.harness.shared();
-    (void)scene.client.sql("INSERT INTO t VALUES (1)");
+    (void)scene.client.sql("DELETE FROM t"); // an INSERT may leave sequence values, which the hold must save first
     shared.set_hold(kHoldSwitchover, true);
     (void)scene.harness.turn();
     const bool held = shared.all_held();
