@@ -26,8 +26,8 @@ from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-GUIDES = """../README QUICK_START RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK DATA_LOSS PATRONI WATCHDOG
-    KUBERNETES DEPLOYMENT""".split()
+GUIDES = """../README INSTALLATION QUICK_START IMPORTING RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK
+    DATA_LOSS PATRONI WATCHDOG KUBERNETES DEPLOYMENT""".split()
 PAGES = [code_blocks((ROOT / "doc" / f"{name}.md").read_text()) for name in GUIDES]
 BLOCKS = {heading: blocks for page in PAGES for heading, blocks in page.items()}
 # Heading: the number of its blocks, and the reason.
@@ -37,7 +37,7 @@ NOT_RUN = {
     "The virtual address": (1, "the init script starts pgbalancer in this way"),
     "Synchronous mode": (1, "changes the servers' replication; test_synchronous_mode.py applies this block"),
     "Sessions on a standby": (1, "names a site's own user and database; test_standby_sessions.py uses these parameters"),
-    "Installing": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
+    "The Debian package": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
     "Container": (1, "builds the image; test/packages/run-image runs it (make check-image)"),
     "From source": (1, "builds the project; make deb configures and installs it in the same way"),
 }
@@ -440,8 +440,9 @@ class TestAfterInit:
     def test_a_second_pgbalancer_without_root(self, pool, steps):
         pool.run("runuser -u nobody -- env HOME=/tmp bash -e", translated(next(steps), NAMES))
         assert pool.admits(port=9999) and pool.admits(port=10000)
+        assert "DISALLOW_TO_FAILOVER" in pool.run("bctl -f DIR/pgbalancer.conf config get backend_flag0")
         pool.run("pgbalancer -f DIR/pgbalancer.conf stop -m fast")
-        pool.ask("DROP OWNED BY second; DROP ROLE second, second_admin", "db1")
+        pool.ask("DROP OWNED BY second; DROP ROLE second", "db1")
 
     @follows("Set up ssh for recovery", "Production checklist", "What would be lost now", "The first failover", "After a failover")
     def test_failover_and_recovery_over_ssh(self, servers, pool, steps):
