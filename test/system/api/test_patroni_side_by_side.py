@@ -1,5 +1,5 @@
 """The same requests to a real Patroni and to pgbalancer, each in front of two servers: the same statuses, the same keys with the
-same types. doc/REST_API.md lists the intended differences.
+same types. doc/dev/API.md lists the intended differences.
 """
 
 import pytest
