@@ -1,4 +1,4 @@
-"""The table "Taking a right away" of doc/SECURITY.md, row by row, against a primary and a standby.
+"""The table "Taking a right away" of doc/dev/DETAILS.md, row by row, against a primary and a standby.
 
 Every case has a user of its own. One fixture gives all of them pooled connections, takes all rights away, and lets the ten seconds
 pass that the table allows. The tests then look at what a client gets, and at what it gets from PostgreSQL directly.
@@ -35,7 +35,7 @@ def has_pooled_standby(session) -> bool:
 
 
 def read_table() -> dict[str, dict[str, str]]:
-    section = (ROOT / "doc/SECURITY.md").read_text().split("## Taking a right away")[1].split("\n## ")[0]
+    section = (ROOT / "doc/dev/DETAILS.md").read_text().split("## Taking a right away")[1].split("\n## ")[0]
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in section.splitlines() if line.startswith("| ")]
     return {done: dict(zip((*SOURCES, "open"), cells, strict=True)) for done, *cells in rows[1:]}
 
