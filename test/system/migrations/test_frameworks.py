@@ -1,6 +1,6 @@
 """The application in frameworks/, in each framework with its defaults: right answers, also during a migration, and reads on the standby.
 
-With -s, the test prints the figures of doc/FRAMEWORKS.md.
+With -s, the test prints the standby's share of each framework's reads.
 """
 
 import contextlib
