@@ -47,7 +47,7 @@ INIT = BLOCKS["The first query"][2]
 CONF = "/etc/pgbalancer/pgbalancer.conf"
 LOGGED_IN = "HOME=$HOME/logged_in"  # keeps a saved login away from the pages' commands, which need none
 ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13"}
-ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15"}
+ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15", "laptop": "192.0.2.16"}
 PASSWORDS = {"postgres": "top secret", "app": "app-secret", "replicator": "copy"}
 NAMES = {
     " 15 main": f" {postgres_major()} main",
@@ -364,6 +364,18 @@ class TestAfterInit:
         assert pool.accepts_api_login("admin", pool.admin_password)
         assert not pool.accepts_api_login("admin", lost)
         assert pool.accepts_api_login("anna", "password of anna")
+
+    @follows("From your laptop")
+    def test_the_dashboard_through_ssh(self, site, pool, steps):
+        with site.machine("laptop") as laptop:
+            key = laptop.run("mkdir .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/id_ed25519.pub")
+            pool.run(START_SSHD + "useradd --create-home visitor")
+            pool.write("/home/visitor/.ssh/authorized_keys", key)
+            laptop.run("ssh-keyscan pool.example.com > .ssh/known_hosts")
+            laptop.run(f"setsid -f {next(steps).strip().replace('ACCOUNT', 'visitor')} &> /dev/null")
+            await_condition(lambda: "<html" in laptop.attempt("curl -f http://localhost:8080/").stdout)
+            login = json.dumps({"username": "admin", "password": pool.admin_password})
+            assert "token" in laptop.run("curl -f --json @- -H 'Origin: http://localhost:8080' localhost:8080/api/v1/auth/login", login)
 
     @follows("Add a standby", "Remove a standby")
     def test_adding_and_removing_a_standby(self, site, pool, steps):
