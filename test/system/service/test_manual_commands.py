@@ -26,8 +26,8 @@ from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-GUIDES = """../README QUICK_START RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK DATA_LOSS PATRONI WATCHDOG
-    KUBERNETES DEPLOYMENT""".split()
+GUIDES = """../README INSTALLATION QUICK_START IMPORTING RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK
+    DATA_LOSS PATRONI WATCHDOG KUBERNETES DEPLOYMENT""".split()
 PAGES = [code_blocks((ROOT / "doc" / f"{name}.md").read_text()) for name in GUIDES]
 BLOCKS = {heading: blocks for page in PAGES for heading, blocks in page.items()}
 # Heading: the number of its blocks, and the reason.
@@ -37,7 +37,7 @@ NOT_RUN = {
     "The virtual address": (1, "the init script starts pgbalancer in this way"),
     "Synchronous mode": (1, "changes the servers' replication; test_synchronous_mode.py applies this block"),
     "Sessions on a standby": (1, "names a site's own user and database; test_standby_sessions.py uses these parameters"),
-    "Installing": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
+    "The Debian package": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
     "Container": (1, "builds the image; test/packages/run-image runs it (make check-image)"),
     "From source": (1, "builds the project; make deb configures and installs it in the same way"),
 }
@@ -47,7 +47,7 @@ INIT = BLOCKS["The first query"][2]
 CONF = "/etc/pgbalancer/pgbalancer.conf"
 LOGGED_IN = "HOME=$HOME/logged_in"  # keeps a saved login away from the pages' commands, which need none
 ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13"}
-ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15"}
+ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15", "laptop": "192.0.2.16"}
 PASSWORDS = {"postgres": "top secret", "app": "app-secret", "replicator": "copy"}
 NAMES = {
     " 15 main": f" {postgres_major()} main",
@@ -365,6 +365,18 @@ class TestAfterInit:
         assert not pool.accepts_api_login("admin", lost)
         assert pool.accepts_api_login("anna", "password of anna")
 
+    @follows("From your laptop")
+    def test_the_dashboard_through_ssh(self, site, pool, steps):
+        with site.machine("laptop") as laptop:
+            key = laptop.run("mkdir .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/id_ed25519.pub")
+            pool.run(START_SSHD + "useradd --create-home visitor")
+            pool.write("/home/visitor/.ssh/authorized_keys", key)
+            laptop.run("ssh-keyscan pool.example.com > .ssh/known_hosts")
+            laptop.run(f"setsid -f {next(steps).strip().replace('ACCOUNT', 'visitor')} &> /dev/null")
+            await_condition(lambda: "<html" in laptop.attempt("curl -f http://localhost:8080/").stdout)
+            login = json.dumps({"username": "admin", "password": pool.admin_password})
+            assert "token" in laptop.run("curl -f --json @- -H 'Origin: http://localhost:8080' localhost:8080/api/v1/auth/login", login)
+
     @follows("Add a standby", "Remove a standby")
     def test_adding_and_removing_a_standby(self, site, pool, steps):
         with site.machine("db3") as db3, pool.connect() as session:
@@ -440,8 +452,9 @@ class TestAfterInit:
     def test_a_second_pgbalancer_without_root(self, pool, steps):
         pool.run("runuser -u nobody -- env HOME=/tmp bash -e", translated(next(steps), NAMES))
         assert pool.admits(port=9999) and pool.admits(port=10000)
+        assert "DISALLOW_TO_FAILOVER" in pool.run("bctl -f DIR/pgbalancer.conf config get backend_flag0")
         pool.run("pgbalancer -f DIR/pgbalancer.conf stop -m fast")
-        pool.ask("DROP OWNED BY second; DROP ROLE second, second_admin", "db1")
+        pool.ask("DROP OWNED BY second; DROP ROLE second", "db1")
 
     @follows("Set up ssh for recovery", "Production checklist", "What would be lost now", "The first failover", "After a failover")
     def test_failover_and_recovery_over_ssh(self, servers, pool, steps):
