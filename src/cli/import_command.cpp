@@ -31,7 +31,7 @@ constexpr const char *kImportHelp =
 
 Converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration. The command also reads pool_passwd and
 pool_hba.conf, or userlist.txt. Differences are reported on standard error.
-See "Moving from pgpool-II or pgbouncer" in QUICK_START.md.
+See IMPORTING.md in the manual.
 
   --output-directory=DIR  write pgbalancer.conf, pool_passwd and pool_hba.conf to DIR. Without this option, the new
                           configuration refers to the existing password and rule files.

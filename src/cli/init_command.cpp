@@ -785,7 +785,8 @@ void InitCommand::report_remaining_work() {
                   fmt::join(cluster_.without_password, ", "));
     }
     if (std::ranges::all_of(config_.listen_addresses, is_local_host)) {
-        add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and restart pgbalancer",
+        add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and run \"pgbalancer "
+                  "upgrade --renew\"",
                   config_file_);
     }
 }

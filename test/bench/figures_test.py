@@ -222,9 +222,9 @@ class OtherTargets(unittest.TestCase):
             idle = [self.idle("pgbalancer", state, ours)] + ([self.idle("pgbouncer", state, theirs)] if theirs else [])
             return [verdict.passed for verdict in memory_verdicts(self.run_with(*idle))]
 
-        self.assertEqual(passed(1024.0), [True, None])
-        self.assertEqual(passed(1025.0), [False, None])
-        self.assertEqual(passed(1200.0, theirs=1250.0), [True, None])
+        self.assertEqual(passed(1280.0), [True, None])
+        self.assertEqual(passed(1281.0), [False, None])
+        self.assertEqual(passed(1300.0, theirs=1350.0), [True, None])
         self.assertEqual(passed(1000.0, theirs=500.0), [True, None])
         self.assertEqual(passed(2048.0, state=True), [None, True])
         self.assertEqual(passed(2049.0, theirs=9000.0, state=True), [None, False])

@@ -65,8 +65,9 @@ std::vector<std::string> automatic_actions(const Config &config) {
     using Seconds = std::chrono::duration<double>;
     const uint64_t limit = config.failover_require_lag_below;
     std::vector<std::string> actions{
-        fmt::format("If the primary does not answer for {:g} s, pgbalancer promotes a standby by itself.",
-                    Seconds(config.failover_confirm_time).count()),
+        fmt::format("If the primary is down for {:g} s, or silent for {:g} s, pgbalancer promotes a standby by itself.",
+                    Seconds(config.failover_confirm_time).count(),
+                    Seconds(config.failover_confirm_time + config.health_check_timeout).count()),
         config.synchronous_mode != SynchronousMode::off
             ? "The standby must have every acknowledged commit (synchronous_mode)."
         : limit == 0 ? "The standby may lack any amount of WAL, unless you set failover_require_lag_below."

@@ -19,7 +19,7 @@ from support.waiting import await_condition
 pytestmark = pytest.mark.pooler_only
 
 QUESTION = "Continue? [y/N] "
-PROMISE = "If the primary does not answer for 3 s, pgbalancer promotes a standby by itself."
+PROMISE = "If the primary is down for 3 s, or silent for 8 s, pgbalancer promotes a standby by itself."
 
 
 def init_at_terminal(installation, *arguments: str, typed: str) -> tuple[int, str]:
