@@ -55,14 +55,14 @@ class Differential:
     def _direct(self) -> tuple:
         return self._primary, self._names[0]
 
-    def run(self, seed: str, statements: int, shrink_seconds: float, most: int = 1) -> None:
+    def run(self, seed: str, statements: int, shrink_seconds: float, most: int = 1, character: dict[str, int] | None = None) -> None:
         """Raises OutcomeDiffers with the seeds of the conversations that differ and what is left of them, when all has been said or
         so many differ.
         """
         number, differing = 0, []
         while self.statements < statements and len(differing) < most:
             name = f"{seed}.{number}"
-            conversation = Generator(name, self._shared, self._operation_names).conversation(_STEPS)
+            conversation = Generator(name, self._shared, self._operation_names, character).conversation(_STEPS)
             found = self.compare(conversation)
             if found is not None:
                 left = self.smallest(conversation, found, shrink_seconds)

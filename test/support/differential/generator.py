@@ -57,15 +57,17 @@ class _Session:
 
 
 class Generator:
-    """One conversation. `shared`: sessions read and write each other's rows. `operations`: events that happen once each."""
+    """One conversation. `shared`: sessions read and write each other's rows. `operations`: events that happen once each.
+    `character`: the weights to add, instead of a random choice.
+    """
 
-    def __init__(self, seed, shared: bool, operations: tuple[str, ...] = ()):
+    def __init__(self, seed, shared: bool, operations: tuple[str, ...] = (), character: dict[str, int] | None = None):
         self._operations = operations
         self._chance = random.Random(f"{seed} {shared}")
         self._shared = shared
-        readers = self._chance.random() < 0.5
+        readers = self._chance.random() < 0.5 and not character
         self._workers = readers and self._chance.random() < 1 / 3
-        self._weights = _WORKERS if self._workers else _READERS if readers else _WEIGHTS | self._chance.choice(_CHARACTERS)
+        self._weights = _WORKERS if self._workers else _READERS if readers else _WEIGHTS | (character or self._chance.choice(_CHARACTERS))
         self._readers = readers
         self._wrote = False  # since the last rest
         names = SESSIONS[: self._chance.randint(1, len(SESSIONS))]

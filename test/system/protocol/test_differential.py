@@ -65,14 +65,14 @@ def with_operations(session_directory, stack):
     return stack.enter_context(contextlib.closing(made))
 
 
-def _fuzz(made: Differential, statements: int, shrink_seconds: float, seed: str, most: int = 1) -> None:
+def _fuzz(made: Differential, statements: int, shrink_seconds: float, seed: str, most: int = 1, character=None) -> None:
     statements = int(os.environ.get("DIFFERENTIAL_STATEMENTS", statements))
     seed = os.environ.get("DIFFERENTIAL_SEED", seed)
     try:
-        made.run(seed, statements, shrink_seconds, most)
+        made.run(seed, statements, shrink_seconds, most, character)
     finally:
         print(f"seed {seed}: {made.statements} statements, {made.standbys.reads()} reads on standbys")
-    assert made.standbys.reads() > statements / 20, "standbys took part"
+    assert character or made.standbys.reads() > statements / 20, "standbys took part"
 
 
 def test_an_early_currval_error_excuses_only_its_own_batch():
@@ -132,6 +132,11 @@ def test_same_outcome_of_a_rare_conversation(differential, name):
 @pytest.mark.timeout(180)
 def test_same_outcome(differential, configuration):
     _fuzz(differential(configuration), 300, 60, "1")
+
+
+@pytest.mark.timeout(180)
+def test_same_outcome_with_custom_settings_and_pins(differential):
+    _fuzz(differential("session"), 1000, 60, "1", character={"sequence": 100, "custom": 100, "session": 10})
 
 
 @pytest.mark.long
