@@ -429,6 +429,11 @@ std::string SharedState::greeting(int row, uint64_t key) const {
     return {greeting.text.data(), greeting.key == key ? greeting.size : 0};
 }
 
+uint64_t SharedState::last_greeting_key(int row) const {
+    const Lock lock(segment().mutex);
+    return pool_row(row).greetings[0].key;
+}
+
 void SharedState::note_write(int64_t monotonic_us) {
     std::atomic<int64_t> &last = segment().last_write_us;
     int64_t before = last.load(std::memory_order_relaxed);

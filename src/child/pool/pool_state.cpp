@@ -1,6 +1,7 @@
 #include "child/pool/pool_state.h"
 
 #include "child/base/worker_state.h"
+#include "common/state_archive.h"
 #include "common/text.h"
 
 namespace pgbalancer {
@@ -171,6 +172,46 @@ bool Pool::has_accepted_setting(std::string_view statement) const {
 
 void Pool::forget_reported_with(std::string_view startup_setting) {
     std::erase_if(reported_, [&](const Reported &known) { return known.startup->find(startup_setting) != nullptr; });
+}
+
+void Pool::carry_logins(StateArchive &archive, SharedState &shared, const ParameterSetRef &empty, int primary) {
+    std::string login = fmt::format("{}\n{}\n{}", target_.qualified(database()), user_, target_.connect_query);
+    for (const auto &[name, value] : target_.settings) {
+        login += fmt::format("\n{}={}", name, value);
+    }
+    if (archive.text(1, login) != login) {
+        return; // the new configuration logs in differently
+    }
+    const auto carry_set = [&](StateArchive::Field number, ParameterSetRef set) {
+        set = set ? set : empty;
+        carry_parameters(archive, number, set);
+        return set;
+    };
+    std::vector<Reported> reported = archive.is_restoring() ? std::vector<Reported>() : reported_;
+    archive.list(2, reported, [&](Reported &known) {
+        known = {carry_set(1, known.startup), carry_set(2, known.reported)};
+        if (archive.is_restoring()) {
+            remember_reported(known.startup, known.reported);
+        }
+    });
+    for (const uint64_t own_key : {shared.last_greeting_key(row_), kDefaultGreeting}) {
+        const std::string own = archive.is_restoring() ? "" : shared.greeting(row_, own_key);
+        archive.record(3, !own.empty(), [&] {
+            const uint64_t key = archive.value(1, own_key);
+            if (const std::string_view text = archive.text(2, own); archive.is_restoring()) {
+                shared.publish_greeting(row_, key, text);
+            }
+        });
+    }
+    LoginCheck &check = subpool(primary).check;
+    archive.record(4, check.result == LoginCheck::Result::accepted, [&] {
+        const int64_t as_of_ms = archive.value(1, check.as_of_ms);
+        const ParameterSetRef defaults = carry_set(2, check.reported);
+        if (archive.is_restoring()) {
+            check.note(LoginCheck::Result::accepted, as_of_ms, false);
+            check.reported = defaults->empty() ? check.reported : defaults;
+        }
+    });
 }
 
 void Pool::take_defaults(const ServerConnection &from, std::string_view values) {

@@ -214,6 +214,8 @@ class Pool {
     ParameterSetRef reported_for(const ParameterSetRef &startup) const;
     void remember_reported(const ParameterSetRef &startup, const ParameterSetRef &reported);
     void forget_reported_with(std::string_view startup_setting);
+    // For an upgrade: what lets a client log in without a server connection. `empty` is the worker's empty set.
+    void carry_logins(StateArchive &archive, SharedState &shared, const ParameterSetRef &empty, int primary);
 
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
     // startup settings, and no session needs a connection with startup settings.

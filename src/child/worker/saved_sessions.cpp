@@ -172,6 +172,8 @@ void SavedSessions::carry_pool(StateArchive &archive, Pool *pool) {
     }
     wipe(&account, sizeof account);
     archive.record(4, [&] { carry_pool_facts(archive, *pool); });
+    archive.record(
+        5, [&] { pool->carry_logins(archive, worker_.shared(), worker_.no_settings(), worker_.pools().primary()); });
 }
 
 // Carries a connection that has no session, as fields 1 and 2. Returns the same as carry_connection().

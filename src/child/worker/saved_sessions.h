@@ -1,7 +1,7 @@
 // saved_sessions.h: all that one worker passes to the next program in an upgrade.
 //
-// That is its sessions, the server connections that are pinned or irreplaceable, and the secrets with which their
-// pools log in. SessionTransfer carries what a session also takes to another worker. The format is a StateArchive, and
+// That is its sessions, the server connections that are pinned or irreplaceable, and what their pools need for
+// logins. SessionTransfer carries what a session also takes to another worker. The format is a StateArchive, and
 // later versions must read it; doc/dev/UPGRADE.md has the rules.
 #pragma once
 

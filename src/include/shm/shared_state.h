@@ -213,7 +213,8 @@ class SharedState {
     // one has this key.
     void publish_greeting(int row, uint64_t key, std::string_view text) const;
     std::string greeting(int row, uint64_t key) const;
-    bool unlist_pool(int row) const; // returns true if the pool was listed, and no worker uses it
+    uint64_t last_greeting_key(int row) const; // other than kDefaultGreeting
+    bool unlist_pool(int row) const;           // returns true if the pool was listed, and no worker uses it
     // Returns PlaceLimit::none if the worker has got a place, or else the limit that is reached.
     [[nodiscard]] PlaceLimit take_place(int worker, TakerShm &taker, const PlaceLimits &limits, int64_t now_ms) const;
     uint64_t transactions_total() const; // of all pools, since the service started

@@ -194,6 +194,22 @@ def test_a_relay_serves_tls_clients_until_the_last_one_leaves(installed, dbname)
     await_condition(lambda: not processes.is_alive(relay) and rest.get("/api/v1/status").json["pool"]["relayed_clients"] == 0)
 
 
+@pytest.mark.parametrize("workers", [1, 3])
+@pytest.mark.parametrize("holds_connection", ["BEGIN; SELECT 1", "CREATE TEMP TABLE pins ()"])
+def test_a_known_client_still_logs_in_while_the_pool_is_full(installed, raw, workers, holds_connection):
+    balancer = installed(num_init_children=workers, default_pool_size=2, query_wait_timeout="5s")
+    holders = [raw(balancer), raw(balancer)]
+    is_pinned = "TEMP" in holds_connection
+    if not is_pinned:
+        upgrade(balancer)
+    for holder in holders:
+        holder.rows(holds_connection)
+    if is_pinned:
+        upgrade(balancer)
+    for _ in range(6):
+        raw(balancer)
+
+
 def test_a_pause_outlasts_an_upgrade(installed, raw):
     balancer = installed()
     rest, client = CheckedClient(balancer.rest_port), raw(balancer)
