@@ -49,6 +49,7 @@ class Upgrade::WorkerLink final : private ChildLink::Owner {
     std::vector<UniqueFd> sockets;
     UniqueFd state;
     std::string failure;
+    bool is_lost = false;
 
   private:
     void on_message(ControlMessage message) override {
@@ -62,7 +63,10 @@ class Upgrade::WorkerLink final : private ChildLink::Owner {
             sockets.push_back(std::move(message.fd));
         }
     }
-    void on_link_lost(const Error &) override { failure = name + " has exited, or has no file descriptor left"; }
+    void on_link_lost(const Error &) override {
+        failure = name + " has exited, or has no file descriptor left";
+        is_lost = true;
+    }
 
     ChildLink link_;
 };
@@ -113,9 +117,11 @@ Status Upgrade::begin(const RequestBody &request) {
 }
 
 void Upgrade::fail(const std::string &why) {
-    log_at(request_.asks_first ? LogLevel::info : LogLevel::warning, "upgrade: {}; nothing was changed", why);
-    end(AnswerCode::conflict,
-        fmt::format("{}: {}", request_.asks_first ? "an upgrade would fail" : "nothing was changed", why));
+    // A worker that has exited has taken its clients with it.
+    const bool has_lost_worker = std::ranges::any_of(workers_, [](const auto &worker) { return worker->is_lost; });
+    const char *result = has_lost_worker ? "the program was not replaced" : "nothing was changed";
+    log_at(request_.asks_first ? LogLevel::info : LogLevel::warning, "upgrade: {}; {}", why, result);
+    end(AnswerCode::conflict, fmt::format("{}: {}", request_.asks_first ? "an upgrade would fail" : result, why));
 }
 
 // Closing the channels lets the workers go on.

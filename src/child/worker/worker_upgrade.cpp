@@ -5,6 +5,7 @@
 #include "child/worker/worker_process.h"
 
 #include <cerrno>
+#include <new>
 #include <poll.h>
 #include <sys/socket.h>
 
@@ -209,7 +210,13 @@ const char *WorkerUpgrade::settle(int64_t waited_ms) {
 bool WorkerUpgrade::save(UpgradeReportBody report) {
     SavedSessions saved(worker_, console_);
     std::vector<UniqueFd> relay_ends;
-    if (const Status sent = send_sessions(saved, relay_ends); !sent) {
+    Status sent = Ok{};
+    try {
+        sent = send_sessions(saved, relay_ends);
+    } catch (const std::bad_alloc &) { // saving changes no session, so the worker can serve on
+        sent = make_error("worker {} has too little memory to save its sessions", worker_.index());
+    }
+    if (!sent) {
         report.has_failed = true;
         report.text.set(sent.error().message);
     }

@@ -1,7 +1,10 @@
 """`pgbalancer upgrade` keeps every session, and a failed upgrade changes nothing."""
 
 import os
+import resource
+import signal
 import socket
+from pathlib import Path
 from types import SimpleNamespace
 
 import psycopg
@@ -15,6 +18,7 @@ from support.encryption import anybody
 from support.inspection import ctl
 from support.listeners import notifications
 from support.openapi import CheckedClient
+from support.paths import is_sanitized
 from support.ports import free_port
 from support.postgres import USERS
 from support.raw_client import RawClient, connected
@@ -350,6 +354,33 @@ def test_a_failed_upgrade_gives_the_reason_and_changes_nothing(installed, dbname
         install(balancer.program)
         balancer.write_conf(**settings)
         upgrade(balancer)
+
+
+@pytest.mark.skipif(is_sanitized(), reason="the sanitizer's allocator ends the process when it gets no memory")
+def test_a_worker_without_memory_for_the_upgrade_serves_on(installed, raw):
+    balancer = installed(num_init_children=1)
+    client = raw(balancer)
+    for n in range(40):
+        rows_in(client.ask(fe.parse(f"s{n}", f"SELECT {n} /* {'x' * 100_000} */"), fe.sync()))
+    [worker] = balancer.worker_pids()
+    used = int(Path(f"/proc/{worker}/statm").read_text().split()[0]) * resource.getpagesize()
+    limits = resource.prlimit(worker, resource.RLIMIT_AS, (used + (2 << 20), resource.RLIM_INFINITY))
+    code, output = try_upgrade(balancer)
+    assert code == 1 and "nothing was changed: worker 0 has too little memory" in output, output
+    assert run_prepared(client, "s7") == [[b"7"]] and balancer.worker_pids() == [worker]
+    resource.prlimit(worker, resource.RLIMIT_AS, limits)
+    upgrade(balancer)
+    assert run_prepared(client, "s8") == [[b"8"]]
+
+
+def test_an_upgrade_that_loses_a_worker_does_not_claim_that_nothing_was_changed(installed, raw):
+    balancer = installed(num_init_children=1)
+    raw(balancer).rows("BEGIN; SELECT 1")
+    with start_upgrade(balancer) as command:
+        assert "is in a transaction" in command.stdout.readline()
+        os.kill(balancer.worker_pids()[0], signal.SIGKILL)
+        output = command.communicate(timeout=60)[0]
+    assert command.returncode == 1 and "the program was not replaced" in output, output
 
 
 def test_a_long_transaction_postpones_the_upgrade_and_holds_nobody(installed, raw):
