@@ -18,7 +18,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kUpgradeCheckTimeout = 30s;
-constexpr auto kUpgradeOrderTimeout = 5s; // a worker itself waits for a second at most
+constexpr auto kUpgradeOrderTimeout = 5s; // a worker itself waits for a second and a half at most
 constexpr auto kUpgradeWatchInterval = 100ms;
 // After clients were held in vain, they are left alone for this long.
 constexpr auto kUpgradeHoldInterval = 5s;

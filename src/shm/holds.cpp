@@ -46,6 +46,9 @@ bool SharedState::set_hold(uint64_t reasons, bool on, std::string_view database)
         std::atomic<int64_t> &since_us = supervision().held_monotonic_us;
         const bool is_held = (changed(hold()) & kNodeHolds & ~uint64_t{kHoldSleep}) != 0;
         since_us = !is_held ? 0 : since_us != 0 ? since_us.load() : monotonic_now_us();
+        if ((hold() & kHoldsToStop) == 0 && (changed(hold()) & kHoldsToStop) != 0) {
+            holds().passes |= HoldsShm::kAllowsPasses;
+        }
     }
     uint64_t all = hold();
     while (!holds().of_all.compare_exchange_weak(all, (database.empty() ? changed(all) : all) + HoldsShm::kOneChange)) {
@@ -79,6 +82,8 @@ int64_t SharedState::lasting_hold_us() const {
 }
 
 bool SharedState::workers_held(uint64_t reasons, std::string_view database) const {
+    const bool ends_passes = (hold() & reasons & kHoldsToStop) != 0;
+    uint64_t passes = holds().passes;
     for (int i = 0; i < worker_count(); i++) {
         if (worker(i).state != static_cast<uint32_t>(WorkerState::empty) && worker(i).held != hold()) {
             return false;
@@ -91,7 +96,8 @@ bool SharedState::workers_held(uint64_t reasons, std::string_view database) cons
             }
         }
     }
-    return true;
+    // A session may have passed in a worker that was examined before.
+    return !ends_passes || holds().passes.compare_exchange_strong(passes, passes & ~HoldsShm::kAllowsPasses);
 }
 
 } // namespace pgbalancer

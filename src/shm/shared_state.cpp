@@ -239,6 +239,7 @@ void SharedState::clear_worker(int index) {
     slot.state.store(static_cast<uint32_t>(WorkerState::empty), std::memory_order_release);
     slot.pid.store(0, std::memory_order_relaxed);
     slot.held.store(0, std::memory_order_relaxed);
+    slot.stall.write({});
     std::atomic<uint64_t> *keys = cancel_keys(index);
     const uint32_t used = slot.sessions_high_water.load(std::memory_order_relaxed);
     for (uint32_t i = 0; i < used; i++) {

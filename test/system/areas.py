@@ -43,7 +43,7 @@ NO_SECOND_TRY = """
     moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
     top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
     replication_connection::roles_without* settings::*role* rest_sql::*leak* waits* conditions::*restored_from_a_backup*
-    online_upgrade_* ordinary_year lost_commits unasked_sequences::no_call* leftover_settings::an_unset*
+    online_upgrade_* second_connection ordinary_year lost_commits unasked_sequences::no_call* leftover_settings::an_unset*
 """
 
 

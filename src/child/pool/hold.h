@@ -16,6 +16,7 @@ class Hold {
         bool has_primary = true;
         bool is_primary_leaving = false;
         bool is_upgrading = false;
+        bool upgrade_lets_pass = false;
     };
     struct Change {
         uint64_t begun = 0; // reasons
@@ -33,6 +34,8 @@ class Hold {
         scope_ = has(kOfAllServers | kHoldSleep)               ? Scope::all_nodes
                  : has(kNodeHolds) || facts.is_primary_leaving ? Scope::primary
                                                                : Scope::nothing;
+        const uint64_t passable = kHoldsToStop | (facts.upgrade_lets_pass ? uint64_t{kHoldUpgrade} : 0);
+        lets_pass_ = has(passable) && !has(kNodeHolds & ~passable);
         const bool was_away = unavailable_since_ms_ != 0;
         const bool is_away = any() || !facts.has_primary;
         if (is_away != was_away) {
@@ -51,6 +54,8 @@ class Hold {
     bool any() const { return scope_ != Scope::nothing; }
     bool has(uint64_t reasons) const { return (word_ & reasons) != 0; }
     bool is_only_for_upgrade() const { return (word_ & kNodeHolds) == kHoldUpgrade; }
+    // Whether the hold only waits for open transactions, so that work which they need may pass (pool_passes.cpp).
+    bool lets_pass() const { return lets_pass_; }
     bool is_cut_off() const { return right_ == WriteRight::lost; }
     // Returns true if new transactions on the node must wait. `of_database` has the holds of the pool's database.
     bool stops(int node, int primary, uint64_t of_database = 0) const {
@@ -65,6 +70,7 @@ class Hold {
 
     // The worker confirms each order in every turn, until no server connection delays a hold any more.
     bool is_confirmed() const { return is_confirmed_; }
+    void reopen() { is_confirmed_ = false; }
     uint64_t confirm(bool is_complete) {
         is_confirmed_ = is_complete;
         return ordered();
@@ -80,6 +86,7 @@ class Hold {
     WriteRight right_ = WriteRight::held;
     uint64_t word_ = 0; // Facts::ordered, plus this worker's own reasons
     bool is_confirmed_ = true;
+    bool lets_pass_ = false;
     int64_t unavailable_since_ms_ = 0;
     int64_t available_since_ms_ = 0;
 };

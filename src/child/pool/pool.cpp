@@ -134,6 +134,9 @@ void Pools::withdraw(Borrower &waiter) {
 void Pools::note_dequeued(Subpool &subpool, size_t count) {
     waiting_ -= count;
     drop(subpool.pool->counters().waiting, count);
+    if (subpool.passing > 0) [[unlikely]] {
+        count_passing(subpool);
+    }
     if (subpool.taker.lacks() != PlaceLimit::none) {
         Places::note_waiter(subpool.taker, subpool.served() ? 0 : subpool.waiters.front()->waiting_since_ms());
     }
@@ -194,8 +197,8 @@ void Pools::give_back(ServerConnection &server) {
         open_for(subpool);
         return;
     }
-    if (is_held(subpool)) {
-        if (hold_.has(kHoldsToStop) && subpool.node == primary_) {
+    if (serves_nobody(subpool)) {
+        if (hold_.has(kHoldsToStop) && subpool.node == primary_ && !is_stalled_) {
             server.close(); // see close_idle_on_primary()
         } else if (subpool.pool->is_closed()) {
             retire(server, "pause mode");
@@ -231,7 +234,7 @@ void Pools::give_back(ServerConnection &server) {
 }
 
 void Pools::give_to(ServerConnection &server, Subpool &subpool) {
-    const size_t chosen = subpool.pool->is_uniform() ? 0 : choose_waiter(subpool, server);
+    const size_t chosen = subpool.pool->is_uniform() && subpool.passing == 0 ? 0 : choose_waiter(subpool, server);
     if (chosen == subpool.waiters.size()) {
         subpool.idle.push_back(&server);
         open_for(subpool);
@@ -561,13 +564,14 @@ size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &serv
     const auto &waiters = subpool.waiters;
     if (server.sequence_state().owner() != 0 && could_open(subpool)) {
         const auto owner = std::ranges::find(waiters, server.sequence_state().owner(), &Borrower::identity);
-        if (owner != waiters.end() && server.fits(**owner)) {
+        if (owner != waiters.end() && server.fits(**owner) && !yields_to_passes(subpool, **owner)) {
             return static_cast<size_t>(owner - waiters.begin());
         }
     }
     const Borrower *unserved = first_unserved(subpool);
     for (size_t i = 0; i < waiters.size(); i++) {
-        if (server.fits(*waiters[i]) && !awaits_sequence_connection(subpool, *waiters[i])) {
+        if (server.fits(*waiters[i]) && !awaits_sequence_connection(subpool, *waiters[i]) &&
+            !yields_to_passes(subpool, *waiters[i])) {
             return i;
         }
         if (waiters[i] == unserved) {
@@ -579,9 +583,10 @@ size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &serv
 
 // Offers the idle connections to the waiters again. A connection that was reserved or did not fit may be usable by now.
 void Pools::serve_from_idle(Subpool &subpool) {
-    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !is_held(subpool);) {
+    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !serves_nobody(subpool);) {
         Borrower *waiter = subpool.waiters[i];
-        ServerConnection *server = subpool.take_idle(choose_idle(subpool, *waiter));
+        ServerConnection *server =
+            yields_to_passes(subpool, *waiter) ? nullptr : subpool.take_idle(choose_idle(subpool, *waiter));
         if (server == nullptr || needs_work_before_lease(*server, *waiter)) {
             i++;
         } else {

@@ -29,6 +29,7 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <unordered_map>
 #include <utility>
 #include <vector>
 
@@ -142,8 +143,16 @@ class Pools {
     // The subpools whose waiters may be better off at another worker. between_turns() serves those that are left.
     const std::vector<Subpool *> &movable() const { return movable_; }
 
+    // -- Sessions that pass a stalled hold (pool_passes.cpp).
+    // While a hold is stalled, free connections stay open. Afterwards, waiting sessions lose their passes.
+    void set_stalled(bool is_stalled);
+    // Lets a waiting session run one statement or transaction. Returns false if it is too late for that.
+    [[nodiscard]] bool give_pass(Borrower &session);
+    void serve_passes(); // call after give_pass()
+    bool has_pass(uint64_t identity) const { return !passes_.empty() && passes_.contains(identity); }
+
     // -- Upgrades (pool_upgrade.cpp).
-    void hold_for_upgrade(bool holds);
+    void hold_for_upgrade(bool holds, bool lets_pass);
     // Whether the next program must go on lending this connection, because it may be unable to open another.
     bool is_irreplaceable(const ServerConnection &server) const;
     void trust_login_checks_since(int64_t ms) { upgrade_checks_since_ms_ = ms; }
@@ -360,6 +369,15 @@ class Pools {
     void abort_reads_on_unused_nodes();
     void reroute(std::vector<Borrower *> &waiters);
 
+    // pool_passes.cpp
+    // Whether the waiter must leave the subpool's connections to those that have a pass.
+    bool yields_to_passes(const Subpool &subpool, const Borrower &waiter) const {
+        return subpool.passing > 0 && !has_pass(waiter.identity());
+    }
+    bool serves_nobody(const Subpool &subpool) const { return is_held(subpool) && subpool.passing == 0; }
+    void count_passing(Subpool &subpool) const;
+    void end_used_passes();
+
     // pool_upgrade.cpp
     bool is_checked_for_upgrade(const Subpool &subpool) const;
 
@@ -397,7 +415,10 @@ class Pools {
     ClosingConnections closing_;
     PoolTable pools_;
     Hold hold_;
+    bool is_stalled_ = false;
+    std::unordered_map<uint64_t, SessionId> passes_; // by the session's identity
     bool is_upgrading_ = false;
+    bool upgrade_lets_pass_ = false;
     int64_t upgrade_checks_since_ms_ = 0;
     size_t waiting_ = 0;
     bool waited_ = false;        // a session was waiting at the last tick

@@ -71,7 +71,8 @@ void Pools::open_for(Subpool &subpool) {
     // No health check knows a plain server, so the first connection alone finds out whether and where it answers.
     const int first = subpool.pool->is_plain() && !subpool.is_connected() ? 1 : kFirstOpenings;
     const auto wanted = [&] {
-        const int waiters = static_cast<int>(subpool.waiters.size()) - subpool.inspecting;
+        const int waiters =
+            (subpool.passing > 0 ? subpool.passing : static_cast<int>(subpool.waiters.size())) - subpool.inspecting;
         return std::min(waiters, std::max(first, subpool.open - subpool.opening)) - subpool.opening;
     };
     while (wanted() > 0 && !subpool.lookups.are_running(wanted())) {
@@ -83,7 +84,7 @@ void Pools::open_for(Subpool &subpool) {
 
 // Returns the first waiter for which no connection is being opened, or null if there is none.
 const Borrower *Pools::first_unserved(const Subpool &subpool) const {
-    if (subpool.pool->is_uniform()) {
+    if (subpool.pool->is_uniform() && subpool.passing == 0) {
         return subpool.served() ? nullptr : subpool.waiters[static_cast<size_t>(subpool.opening)];
     }
     std::vector<const ServerConnection *> opening;
@@ -93,6 +94,9 @@ const Borrower *Pools::first_unserved(const Subpool &subpool) const {
         }
     }
     for (const Borrower *waiter : subpool.waiters) {
+        if (yields_to_passes(subpool, *waiter)) {
+            continue;
+        }
         const auto for_waiter = std::ranges::find_if(
             opening, [waiter](const auto *server) { return server->startup_settings() == waiter->required_startup(); });
         if (for_waiter != opening.end()) {
@@ -109,9 +113,10 @@ bool Pools::may_open(const Subpool &subpool, NodeSnapshot &node) {
     if (worker_.now_ms() < subpool.retry_ms || subpool.pool->is_paused() || subpool.pool->is_replaced()) {
         return false;
     }
-    return subpool.node == kPlainNode ? !is_held(kPlainNode)
-                                      : serves(subpool.node) && unavailable_since_ms(subpool.node) == 0 &&
-                                            worker_.shared().read_node(subpool.node, node);
+    const bool is_available =
+        subpool.node == kPlainNode ? !is_held(kPlainNode) : unavailable_since_ms(subpool.node) == 0;
+    return (is_available || subpool.passing > 0) && serves(subpool.node) &&
+           (subpool.node == kPlainNode || worker_.shared().read_node(subpool.node, node));
 }
 
 // Whether a pool with a size has enough connections that are only being cleaned, or are reading the catalog. Such a

@@ -96,8 +96,12 @@ void Pools::refresh_hold() {
                                               .right = worker_.write_mandate().right(),
                                               .has_primary = nodes.has_primary(),
                                               .is_primary_leaving = primary_ >= 0 && nodes[primary_].leaving,
-                                              .is_upgrading = is_upgrading_},
+                                              .is_upgrading = is_upgrading_,
+                                              .upgrade_lets_pass = upgrade_lets_pass_},
                                              worker_.now_ms());
+    if (change.is_new_order || !hold_.lets_pass()) {
+        set_stalled(false); // the next check of the stall finds which sessions may still pass
+    }
     const bool has_database_changed = change.is_new_order && refresh_database_holds();
     if (((change.begun & kHoldFailover) != 0 || change.is_cut_off) && primary_ >= 0) {
         lose(primary_);
@@ -167,7 +171,8 @@ void Pools::release() {
 
 // Publishes which holds each server connection still delays. Idle pinned sessions delay none.
 void Pools::confirm_hold() {
-    bool is_complete = true;
+    end_used_passes();
+    bool is_complete = passes_.empty();
     for (uint32_t slot = 0; slot < worker_.shared().used_slots(worker_.index()); slot++) {
         ConnectionSlotShm &published = worker_.shared().connection(worker_.index(), static_cast<int>(slot));
         const ServerConnection *server =
@@ -186,7 +191,8 @@ void Pools::confirm_hold() {
         }
         published.delayed_holds.store(delayed, std::memory_order_release);
     }
-    worker_.shared().worker(worker_.index()).held = hold_.confirm(is_complete);
+    const uint64_t applied = hold_.confirm(is_complete);
+    worker_.shared().worker(worker_.index()).held = passes_.empty() ? applied : 0;
 }
 
 void Pools::enforce_hold() {

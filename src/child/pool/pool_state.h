@@ -94,7 +94,8 @@ struct Subpool {
     int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
     std::deque<Borrower *> waiters;
-    int open = 0; // number of connections, including those being opened
+    int passing = 0; // waiters that may pass the hold; see pool_passes.cpp
+    int open = 0;    // number of connections, including those being opened
     int opening = 0;
     int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
     int long_transactions = 0;    // unpinned connections in an old transaction block, as of the last tick

@@ -9,8 +9,9 @@
 
 namespace pgbalancer {
 
-void Pools::hold_for_upgrade(bool holds) {
+void Pools::hold_for_upgrade(bool holds, bool lets_pass) {
     is_upgrading_ = holds;
+    upgrade_lets_pass_ = lets_pass;
     refresh_hold();
 }
 

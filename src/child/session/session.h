@@ -50,6 +50,7 @@ struct LeaseMemory final : ServerConnection::Attachment {
     std::vector<uint32_t> saved_sequences; // the sequences that `saving_batch` reads
     std::vector<OwnRequest::Statement> saving_batch;
     DeferredTransaction transaction_before; // the first message of the InputCopy; a retry sends its BEGIN again
+    uint16_t first_shape = 0;               // CachedStatement::shape() of the statement that began the lease
 };
 inline LeaseMemory &memory_of(const ServerConnection &once_leased) {
     return static_cast<LeaseMemory &>(*once_leased.attachment);

@@ -416,6 +416,7 @@ void Session::on_hold_ended() {
         server.attachment = std::make_unique<LeaseMemory>();
     }
     memory_of(server).log.begin_lease();
+    memory_of(server).first_shape = last_statement_ ? last_statement_->shape() : 0;
     server.lease_to(*this);
     this_lease.seen_definitions = database().seen_definitions();
     bump(worker.counters().active_connections);

@@ -121,6 +121,9 @@ bool Session::may_start() {
     if (pins_ == kNotPinned && worker.pools().hold().is_only_for_upgrade()) {
         return true; // the upgrade waits for the end of this lease
     }
+    if (worker.pools().has_pass(identity_)) {
+        return true;
+    }
     // During a hold, a pinned session keeps its server connection, but starts nothing new on it. The console's PAUSE
     // lets sessions in session mode continue.
     if ((worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply()) ||

@@ -153,6 +153,10 @@ void WorkerProcess::between_turns() {
         return;
     }
     catch_up();
+    if (pools().hold().lets_pass() || stall_.is_active()) [[unlikely]] {
+        stall_.advance();
+        upgrade_.follow_stall();
+    }
     // Acknowledge a hold right after catch_up(): a hold waits for every worker, and the next turn may be far off.
     pools().between_turns();
     listeners().between_turns(pools().waiting() > 0);

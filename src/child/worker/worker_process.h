@@ -6,6 +6,7 @@
 #include "child/console/connection_record.h"
 #include "child/session/serving_worker.h"
 #include "child/worker/handover.h"
+#include "child/worker/stall_watch.h"
 #include "child/worker/worker_upgrade.h"
 #include "child/worker/workload_policy.h"
 #include "common/event_loop.h"
@@ -117,7 +118,8 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     Handover handover_;
     Acceptor acceptor_;
     AdminConsole console_;
-    WorkerUpgrade upgrade_{*this, handover_, acceptor_, console_};
+    StallWatch stall_{*this};
+    WorkerUpgrade upgrade_{*this, handover_, acceptor_, console_, stall_};
     SessionGauges gauges_;
     std::optional<ShutDownMode> waiting_shutdown_; // wait_for_clients or wait_for_servers, while it lasts
     bool reported_drained_ = false;

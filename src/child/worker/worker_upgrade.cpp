@@ -15,6 +15,8 @@ namespace {
 
 // How long clients are held for the obstacles to end. One that has already lasted this long probably would not.
 constexpr int64_t kLongObstacleMs = 1000;
+// The same, once transactions have passed the hold (stall_policy.h).
+constexpr int64_t kStalledHoldMs = 1500;
 // How long the worker waits for unneeded server connections to end, so that the next program stays within the limits.
 constexpr int64_t kUnneededConnectionsMs = 200;
 constexpr std::chrono::milliseconds kObstacleCheckInterval{2};
@@ -54,6 +56,7 @@ void WorkerUpgrade::begin(UniqueFd channel) {
     if (channel) { // without a free descriptor, the supervisor finds the channel closed
         channel_.emplace(std::move(channel));
         began_ms_ = worker_.now_ms();
+        lets_pass_ = true;
         readable_.arm<&WorkerUpgrade::on_readable>(worker_.loop(), channel_->fd(), EV_READ, this);
     }
 }
@@ -83,6 +86,7 @@ bool WorkerUpgrade::take_order() {
     ordered_ms_ = monotonic_now_us() / 1000;
     ended_ = 0;
     is_due_ = true;
+    lets_pass_ = is_held_ ? !stall_.has_passed_blocks() : lets_pass_;
     set_held(order_.step != UpgradeStep::watch);
     if (!is_held_) {
         worker_.pools().trust_login_checks_since(std::max(began_ms_, ordered_ms_ - kLoginRecheckMs));
@@ -90,12 +94,20 @@ bool WorkerUpgrade::take_order() {
     return true;
 }
 
-// Meanwhile, new clients wait in the kernel's queue.
 void WorkerUpgrade::set_held(bool is_held) {
-    if (std::exchange(is_held_, is_held) != is_held) {
-        is_held ? acceptor_.stop() : acceptor_.start();
+    if (std::exchange(is_held_, is_held) || is_held) {
         handover_.set_stopped(is_held);
-        worker_.pools().hold_for_upgrade(is_held);
+        worker_.pools().hold_for_upgrade(is_held,
+                                         is_held && order_.step == UpgradeStep::hold && lets_pass_ && !order_.force);
+        follow_stall();
+    }
+}
+
+// New clients wait in the kernel's queue during the hold, unless an open transaction may be waiting for one of them.
+void WorkerUpgrade::follow_stall() {
+    const bool accepts = !is_held_ || stall_.is_stalled();
+    if (std::exchange(accepts_, accepts) != accepts) {
+        accepts ? acceptor_.start() : acceptor_.stop();
     }
 }
 
@@ -103,7 +115,7 @@ bool WorkerUpgrade::advance() {
     is_due_ = false;
     const bool waits = order_.step != UpgradeStep::watch;
     const int64_t waited_ms = monotonic_now_us() / 1000 - ordered_ms_;
-    const bool is_late = waited_ms >= kLongObstacleMs;
+    const bool is_late = waited_ms >= (stall_.has_passed_blocks() ? kStalledHoldMs : kLongObstacleMs);
     UpgradeReportBody report = survey(waits ? 0 : kLongObstacleMs);
     if (waits && report.obstacles > 0 && is_late && order_.force && ended_ == 0) {
         end_obstacles();
@@ -120,7 +132,8 @@ bool WorkerUpgrade::advance() {
     }
     timer_.disarm();
     const bool awaits_logins = !waits && report.obstacles == 0 && !worker_.pools().check_logins_for_upgrade();
-    if ((awaits_logins || (waits && report.obstacles > 0)) && !is_late) {
+    // During a stall, a session may still pass in any worker.
+    if ((awaits_logins || (waits && (report.obstacles > 0 || stall_.is_stalled()))) && !is_late) {
         timer_.arm<&WorkerUpgrade::on_timer>(worker_.loop(), kObstacleCheckInterval, this);
         return false;
     }

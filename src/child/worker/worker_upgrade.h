@@ -18,14 +18,17 @@ class AdminConsole;
 class Handover;
 class SavedSessions;
 class ServingWorker;
+class StallWatch;
 
 class WorkerUpgrade {
   public:
-    WorkerUpgrade(ServingWorker &worker, Handover &handover, Acceptor &acceptor, AdminConsole &console)
-        : worker_(worker), handover_(handover), acceptor_(acceptor), console_(console) {}
+    WorkerUpgrade(ServingWorker &worker, Handover &handover, Acceptor &acceptor, AdminConsole &console,
+                  const StallWatch &stall)
+        : worker_(worker), handover_(handover), acceptor_(acceptor), console_(console), stall_(stall) {}
 
     void begin(UniqueFd channel);
     void call_off();
+    void follow_stall(); // call after StallWatch::advance()
 
     // Call advance() between two turns of the loop, when all output is sent. It returns true if the next program has
     // the sessions; the worker must then exit, or go on as the relay for take_relayed().
@@ -50,6 +53,7 @@ class WorkerUpgrade {
     Handover &handover_;
     Acceptor &acceptor_;
     AdminConsole &console_;
+    const StallWatch &stall_;
     std::optional<ControlChannel> channel_;
     IoEvent readable_;
     TimerEvent timer_;
@@ -58,6 +62,8 @@ class WorkerUpgrade {
     int64_t ordered_ms_ = 0;
     uint32_t ended_ = 0; // sessions, by force, since the order
     bool is_held_ = false;
+    bool accepts_ = true;
+    bool lets_pass_ = true; // false for the attempt after one that passing transactions may have spoilt
     bool is_due_ = false;
     std::vector<RelayedSocket> relayed_;
 };

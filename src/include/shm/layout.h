@@ -14,6 +14,7 @@
 #include "shm/node_layout.h"
 #include "shm/pool_layout.h"
 #include "shm/primitives.h"
+#include "shm/stall_layout.h"
 #include "shm/synchronous_layout.h"
 #include "shm/wait_layout.h"
 #include "shm/watchdog_layout.h"
@@ -134,7 +135,8 @@ struct alignas(kCacheLineBytes) WorkerShm {
     std::atomic<int32_t> pid{0};
     std::atomic<int64_t> start_time_us{0};
     // Written by the worker: the value of HoldsShm::of_all that it has applied. No work that the holds forbid begins
-    // any more. Work that is still running is marked in ConnectionSlotShm::delayed_holds.
+    // any more. Work that is still running is marked in ConnectionSlotShm::delayed_holds. The value is 0 while a
+    // session passes the hold; see HoldsShm::passes.
     std::atomic<uint64_t> held{0};
     // Written by the worker: cancel keys at and above this index have never been used.
     std::atomic<uint32_t> sessions_high_water{0};
@@ -144,6 +146,7 @@ struct alignas(kCacheLineBytes) WorkerShm {
 
     WorkloadShm workload;
     WorkerCountersShm counters;
+    SeqlockShm<StallReport> stall; // written by the worker; the supervisor clears it when the worker has died
 };
 
 // ---- Server connections ---------------------------------------------------------------------------
@@ -333,12 +336,17 @@ inline constexpr uint64_t kNodeHolds = 0xff; // the reasons whose scope is nodes
 // All holds. A hold of all databases is changed without a lock, so that no hanging worker can delay a failover.
 struct HoldsShm {
     static constexpr uint64_t kOneChange = 0x10000;
+    static constexpr uint64_t kAllowsPasses = 1;
+    static constexpr uint64_t kOnePass = 2;
     struct OfDatabase {
         std::atomic<uint64_t> key;     // SharedState::name_key()
         std::atomic<uint64_t> reasons; // 0 = the slot is free
     };
     std::atomic<uint64_t> of_all; // the HoldReason flags for all databases, plus kOneChange for each change of any hold
-    std::atomic<uint32_t> used;   // slots at and above this index have never been used
+    // kAllowsPasses from the start of one of kHoldsToStop until workers_held() finds the primary unused, plus kOnePass
+    // for each session that has passed such a hold. One word has both, so no session can pass after that finding.
+    std::atomic<uint64_t> passes;
+    std::atomic<uint32_t> used;              // slots at and above this index have never been used
     std::array<OfDatabase, 65536> databases; // written with SegmentShm::mutex held
 };
 

@@ -251,7 +251,13 @@ class SharedState {
     void note_use(int64_t now_us) { segment().last_use_us.store(now_us); }
     // Whether all running workers comply with the current hold, including the peers' workers if this instance leads.
     bool all_held() const { return workers_held() && peers_comply(); }
+    // Once this has returned true for one of kHoldsToStop, no session can pass that hold any more.
     bool workers_held(uint64_t reasons = kNodeHolds, std::string_view database = {}) const;
+    bool allows_passes() const { return (holds().passes & HoldsShm::kAllowsPasses) != 0; }
+    // For a worker that has cleared WorkerShm::held. Returns true if one session may pass; see HoldsShm::passes.
+    [[nodiscard]] bool count_pass() const {
+        return (holds().passes.fetch_add(HoldsShm::kOnePass) & HoldsShm::kAllowsPasses) != 0;
+    }
     bool peers_comply() const {
         const uint64_t wanted = watchdog().hold_revision.load(std::memory_order_acquire);
         return wanted == 0 || watchdog().complied_revision.load(std::memory_order_acquire) >= wanted;
