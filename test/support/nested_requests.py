@@ -4,7 +4,11 @@ import contextlib
 import queue
 import threading
 import time
+from collections.abc import Iterator
 
+import psycopg
+
+from .balancer import PgBalancer
 from .waiting import await_condition
 
 SCHEMA = "CREATE TABLE orders (n int); CREATE TABLE audit (n int); GRANT ALL ON orders, audit TO app"
@@ -25,24 +29,24 @@ class NestedRequests:
 
     THREADS = 6
 
-    def __init__(self, target, inner: str):
+    def __init__(self, target: PgBalancer, inner: str):
         self._target, self._inner = target, inner
-        self._pool = queue.Queue()
+        self._pool: queue.Queue[psycopg.Connection] = queue.Queue()
         for _ in range(2 * self.THREADS):
             self._pool.put(self._connect())
         self._stopping, self._lock = threading.Event(), threading.Lock()
         self._threads = [threading.Thread(target=self._run, args=(number,), daemon=True) for number in range(self.THREADS)]
         self._done = [0] * self.THREADS
-        self.errors = []
+        self.errors: list[Exception] = []
         self.committed_orders = 0
         self.slowest = 0.0  # request, in seconds
 
-    def __enter__(self):
+    def __enter__(self) -> "NestedRequests":
         for thread in self._threads:
             thread.start()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self._stopping.set()
         for thread in self._threads:
             thread.join(30)
@@ -55,11 +59,11 @@ class NestedRequests:
         await_condition(lambda: self.errors or all(now >= then + 2 for now, then in zip(self._done, before)), 30, "requests finish")
         assert not self.errors
 
-    def _connect(self):
+    def _connect(self) -> psycopg.Connection:
         return self._target.connect(dbname="postgres")
 
     @contextlib.contextmanager
-    def _borrow(self):
+    def _borrow(self) -> Iterator[psycopg.Connection]:
         connection = self._pool.get()
         try:
             yield connection

@@ -92,5 +92,5 @@ def test_twenty_succeed_and_no_request_takes_two_seconds(moving, start, inner, o
             switch_over(balancer, number) if operation == "switchover" else upgrade(balancer)
         requests.await_requests()
     check_orders(moving, balancer, requests)
-    print(f"{inner}, {operation}: slowest request {requests.slowest:.2f} s, repeated holds {balancer.log_text().count('trying again later')}")
+    print(f"{inner}, {operation}: slowest request {requests.slowest:.2f} s")
     assert requests.slowest < 2
