@@ -775,3 +775,19 @@ SCENE_TEST(a_new_primary_counts_in_the_same_turn) {
     expect(scene.client.hears(), "C(OK) ZI ");
     expect(scene.harness.servers_at(0) == 0, "nobody is connected to the former primary");
 }
+
+SCENE_TEST(no_session_passes_a_hold_that_is_confirmed) {
+    Scene scene;
+    SharedState &shared = scene.harness.shared();
+    (void)scene.client.sql("BEGIN");
+    (void)scene.client.sql("INSERT INTO t VALUES (1)");
+    shared.set_hold(kHoldSwitchover, true);
+    scene.harness.settle();
+    const bool passes_before = !shared.all_held() && shared.count_pass();
+    (void)scene.client.sql("COMMIT");
+    scene.harness.settle();
+    const bool is_confirmed = shared.all_held();
+    const bool passes_after = shared.count_pass();
+    expect(passes_before, "a transaction is still open");
+    expect(is_confirmed && !passes_after, "the primary may be stopped now");
+}
