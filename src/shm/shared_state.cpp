@@ -239,6 +239,7 @@ void SharedState::clear_worker(int index) {
     slot.state.store(static_cast<uint32_t>(WorkerState::empty), std::memory_order_release);
     slot.pid.store(0, std::memory_order_relaxed);
     slot.held.store(0, std::memory_order_relaxed);
+    slot.stall.write({});
     std::atomic<uint64_t> *keys = cancel_keys(index);
     const uint32_t used = slot.sessions_high_water.load(std::memory_order_relaxed);
     for (uint32_t i = 0; i < used; i++) {
@@ -427,6 +428,11 @@ std::string SharedState::greeting(int row, uint64_t key) const {
     const Lock lock(segment().mutex);
     const PoolRowShm::Greeting &greeting = pool_row(row).greetings[key == kDefaultGreeting ? 1 : 0];
     return {greeting.text.data(), greeting.key == key ? greeting.size : 0};
+}
+
+uint64_t SharedState::last_greeting_key(int row) const {
+    const Lock lock(segment().mutex);
+    return pool_row(row).greetings[0].key;
 }
 
 void SharedState::note_write(int64_t monotonic_us) {

@@ -94,7 +94,8 @@ struct Subpool {
     int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
     std::deque<Borrower *> waiters;
-    int open = 0; // number of connections, including those being opened
+    int passing = 0; // waiters that may pass the hold; see pool_passes.cpp
+    int open = 0;    // number of connections, including those being opened
     int opening = 0;
     int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
     int long_transactions = 0;    // unpinned connections in an old transaction block, as of the last tick
@@ -214,6 +215,8 @@ class Pool {
     ParameterSetRef reported_for(const ParameterSetRef &startup) const;
     void remember_reported(const ParameterSetRef &startup, const ParameterSetRef &reported);
     void forget_reported_with(std::string_view startup_setting);
+    // For an upgrade: what lets a client log in without a server connection. `empty` is the worker's empty set.
+    void carry_logins(StateArchive &archive, SharedState &shared, const ParameterSetRef &empty, int primary);
 
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
     // startup settings, and no session needs a connection with startup settings.
