@@ -1,5 +1,6 @@
 #include "child/state/client_settings.h"
 
+#include "child/protocol/pooler_settings.h"
 #include "child/protocol/wire.h"
 #include "child/state/statement_text.h"
 #include "common/text.h"
@@ -85,6 +86,11 @@ ParameterSetRef ClientSettings::reset(const std::vector<std::string> &names, boo
         return std::ranges::any_of(
             names, [&](const auto &name) { return name == setting || (name == "all" && !is_identity); });
     };
+    for (const std::string &name : names) { // RESET makes a custom setting that did not exist
+        if (name.find('.') != std::string::npos && !is_pooler_setting(name) && now_->find(name) == nullptr) {
+            set(name, reset_statement(name));
+        }
+    }
     ParameterSet::Entries defaults = now_->copy();
     std::erase_if(defaults, [&is_reset](const auto &entry) { return is_reset(entry.name); });
     ParameterSet::Entries restored = defaults;

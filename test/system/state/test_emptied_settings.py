@@ -36,6 +36,11 @@ def test_while_the_session_is_pinned(one_server, same, pin, way):
     same(one_server, *steps, query(READ, who="b"), query(READ), query("SHOW app.tenant"), setup=SCHEMA)
 
 
+@pytest.mark.parametrize("reset", ["RESET app.tenant", "SET app.tenant TO DEFAULT", "SELECT 1; RESET app.tenant"])
+def test_a_reset_makes_a_setting_that_did_not_exist(one_server, same, reset):
+    same(one_server, query(reset), query(READ, who="b"), query("SHOW app.tenant"), setup=SCHEMA)
+
+
 @pytest.mark.parametrize(
     "statements",
     [
