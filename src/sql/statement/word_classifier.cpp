@@ -118,7 +118,7 @@ class WordReader {
             return false;
         }
         size_t end = i + 2;
-        for (int depth = 1; !at(end).is(";"); end++) {
+        for (int depth = 1; !at(end).is_any({";", "set_config"}); end++) { // so each token is passed only once
             depth += at(end).is("(") ? 1 : at(end).is(")") ? -1 : 0;
             if (depth == 0) {
                 return at(end - 1).is("true") && at(end - 2).is(",");
@@ -216,7 +216,7 @@ class WordReader {
         if (skip({"temp", "temporary"}) && skip({"table"})) {
             take_relation(what_.temporary);
         } else if (skip({"index"})) {
-            while (!at(next_).is(";") && !skip({"on"})) {
+            while (!at(next_).is_any({";", "create"}) && !skip({"on"})) {
                 next_++;
             }
             take_relation(what_.altered);

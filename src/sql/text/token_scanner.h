@@ -62,6 +62,7 @@ constexpr uint8_t kClassMask = 0x0f;
 constexpr uint8_t kWordPart = 0x10; // may continue an identifier
 // An operator may end in + or - only if it contains one of these (scan.l, rule {operator}).
 constexpr uint8_t kLetsSignEnd = 0x20;
+constexpr ptrdiff_t kLongestOperator = 63; // NAMEDATALEN - 1
 
 constexpr std::array<uint8_t, 256> make_classes() {
     std::array<uint8_t, 256> table{};
@@ -316,7 +317,8 @@ inline const char *scan_operator(const char *p, const char *end) {
         seen |= flags_of(*q);
         ++q;
     }
-    if ((seen & kLetsSignEnd) == 0) {
+    // A long run of signs stays whole, and is refused. Otherwise it would be scanned again for each sign.
+    if ((seen & kLetsSignEnd) == 0 && q - p <= kLongestOperator) {
         while (q - p > 1 && (q[-1] == '+' || q[-1] == '-')) {
             --q;
         }
@@ -428,7 +430,6 @@ template <class Sink> const char *take_punctuation(Sink &sink, const char *p, si
 
 // Reads an operator, or skips a comment.
 template <class Sink> const char *take_operator(Sink &sink, const char *p, const char *end) {
-    constexpr ptrdiff_t kLongest = 63; // NAMEDATALEN - 1
     if (end - p >= 2) {
         if (p[0] == '-' && p[1] == '-') {
             return skip_line(p + 2, end);
@@ -438,7 +439,7 @@ template <class Sink> const char *take_operator(Sink &sink, const char *p, const
         }
     }
     const char *const behind = scan_operator(p, end);
-    return behind - p > kLongest ? nullptr : take_punctuation(sink, p, static_cast<size_t>(behind - p));
+    return behind - p > kLongestOperator ? nullptr : take_punctuation(sink, p, static_cast<size_t>(behind - p));
 }
 
 // Reads one token, or skips one comment or one character of white space.
