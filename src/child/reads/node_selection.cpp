@@ -213,7 +213,7 @@ void merge_need_of(Session &session, const StatementRef &statement, std::string_
 }
 
 void merge_need_of(Session &session, const PreparedStatement &statement, RoutingNeed &need) {
-    merge_need_of(session, statement.statement(), statement.text(), session.transaction.local_scope(), need);
+    merge_need_of(session, statement.statement(), statement.readable_text(), session.transaction.local_scope(), need);
 }
 
 // Returns the need of a Query in a deferred transaction, taking its statements like those of a batch.
@@ -254,7 +254,7 @@ struct LeadingBegin {
 // Returns the BEGIN with which a Query starts, if it can be deferred and a standby may run the other statements.
 std::optional<LeadingBegin> leading_begin(Session &session, const Classification &what, std::string_view text) {
     if (session.server() != nullptr || !session.transaction.none() || !session.has_standbys() ||
-        !may_read_in_block(what) || may_be_refused_whole(session, text)) {
+        !may_read_in_block(what) || text.size() > kLongestRead || may_be_refused_whole(session, text)) {
         return {};
     }
     const std::vector<std::string_view> texts = split_statements(text, session.settings.lex_rules());
@@ -269,6 +269,7 @@ std::optional<LeadingBegin> leading_begin(Session &session, const Classification
 }
 
 RoutingNeed need_of_query(Session &session, const StatementRef &statement, std::string_view text) {
+    text = statement->readable(text);
     RoutingNeed need = need_of(session, statement, text, session.transaction.local_scope());
     if (need.why == RouteReason::session && session.transaction.deferred()) {
         allow_kept_setting(session, *statement, text, need);
@@ -360,7 +361,7 @@ class BatchScan {
         portal_ = fields.string();
         bound_ = merge_need_of(session_, fields.string(), parsed_, need_);
         if (bound_ != nullptr && need_.sets_locally) {
-            check_set_values(session_, need_, bound_->statement()->what(), bound_->text(), fields.rest());
+            check_set_values(session_, need_, bound_->statement()->what(), bound_->readable_text(), fields.rest());
         }
         return bound_ != nullptr;
     }

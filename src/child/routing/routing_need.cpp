@@ -247,7 +247,8 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
     need.uses_now |= need.standby && has_now_literal(text);
     if (need.standby && !primary_queries_.empty()) {
         const std::string_view query = trimmed_statement(text); // pgpool's patterns may expect one semicolon
-        if (primary_queries_.matches(query) || primary_queries_.matches(std::string(query) + ";")) {
+        if (statement.is_long() || primary_queries_.matches(query) ||
+            primary_queries_.matches(std::string(query) + ";")) {
             need.standby = false;
             need.why = RouteReason::pattern;
             need.hintable = false;

@@ -155,6 +155,9 @@ SequenceReads values_read_indirectly(const Session &session, const StatementRef 
         return may_read_sequences(session) ? SequenceReads::any : SequenceReads::nothing;
     }
     const Classification &what = statement->what();
+    if ((what.effects & kReadsSequenceState) != 0 && !statement->can_be_rewritten()) {
+        return SequenceReads::any;
+    }
     if (what.kind == StatementKind::multiple) {
         SequenceReads asked = SequenceReads::nothing;
         for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {

@@ -172,6 +172,7 @@ SequenceAccess SessionSequences::access_values(Session &session, uint32_t effect
     if (session.pool()->shares_state() || (!asks && !values_ && !session.server()->sequence_state().any())) {
         return SequenceAccess::own;
     }
+    text = statement ? statement->readable(text) : text;
     if (asks) {
         note_asking(session);
     } else if (!is_guarded(session) && !request_needs_guard(session, statement, batch)) {
@@ -397,13 +398,13 @@ SequenceValueSet SessionSequences::still_valid(const Session &session) const {
 // Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
 std::string SessionSequences::substitute(const Session &session, const StatementRef &statement, std::string_view text,
                                          CallTime runs) const {
-    if (values_->saved.empty() || session.this_lease.discards_sequences ||
+    if (values_->saved.empty() || session.this_lease.discards_sequences || !statement->can_be_rewritten() ||
         session.server()->sequence_state().has_all_values()) {
         return {};
     }
     SequenceValueSet known = values_->saved;
     const auto answer = [&](const StatementRef &one, std::string_view its) {
-        drop_outdated(session, known, one, its);
+        drop_outdated(session, known, one, one->readable(its));
         const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : runs;
         return one->what().runs_query ? with_sequence_values(its, session.settings.lex_rules(), known, when)
                                       : std::string();

@@ -31,10 +31,13 @@ bool takes_parameters(StatementKind kind) {
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
                 uint32_t note, uint64_t shape = 0) {
     const std::string &types = statement->types_for(shape);
-    std::string message;
-    message.reserve(kHeaderBytes + name.size() + statement->text().size() + types.size() + 2);
-    MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(types).end();
-    server.send_copy(message);
+    const std::string_view text(statement->text().c_str(), statement->text().size() + 1); // may be megabytes long
+    const char nul = '\0';
+    char head[kHeaderBytes] = {'P'};
+    write_u32(head + 1, static_cast<uint32_t>(4 + name.size() + 1 + text.size() + types.size()));
+    for (const std::string_view part : {{head, sizeof head}, name, {&nul, 1}, text, std::string_view(types)}) {
+        server.send_copy(part);
+    }
     server.expect(Reply::parse, purpose, note);
 }
 
@@ -398,7 +401,7 @@ bool StatementReplay::hide(std::string_view name) {
 
 bool StatementReplay::refuse_parameters(std::string_view name, const PreparedStatement &statement,
                                         std::string_view values, const LexRules &rules) {
-    if (server_.transaction_status() != 'E') {
+    if (server_.transaction_status() != 'E' || statement.statement()->is_long()) {
         return false;
     }
     FieldReader fields(values);

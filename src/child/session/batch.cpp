@@ -338,6 +338,9 @@ PreparedStatementRef intern_statement(Session &session, std::string_view text, s
         .literal_settings = original != nullptr ? original->literal_settings() : literal_settings_of(session),
         .likely = session.statements.last_scanned() ? session.statements.last_scanned()
                                                     : session.statements.unnamed().statement};
+    if (text.size() > kLongestRead) [[unlikely]] {
+        return intern_long_statement(session, text, types, context);
+    }
     return session.worker.prepared().intern(text, types, context, session.worker.statements());
 }
 

@@ -6,17 +6,26 @@
 
 #include "child/protocol/endpoint.h"
 #include "child/session/waits.h"
+#include "child/state/prepared_statement.h"
 #include "common/state_archive.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
 
 namespace pgbalancer {
+
+// The work on a text above kLongestRead, which is spread over the turns in which the text arrives.
+struct LongText {
+    OutlineMaker maker;
+    std::string copy{};              // of a Parse's text, which becomes PreparedStatement::text()
+    PreparedStatementRef prepared{}; // keeps that statement alive while the Parse waits
+};
 
 class ClientBuffer {
   public:
@@ -77,6 +86,7 @@ class ClientBuffer {
     void clear() { kept_.clear(); }
     // Replaces the first `instead_of` bytes of the buffer with `bytes`, so that these are handled next.
     void put_back(std::string_view bytes, size_t instead_of = 0) {
+        forget_classified();
         kept_.consume(instead_of);
         const std::string behind(kept_.view());
         kept_.clear();
@@ -95,12 +105,16 @@ class ClientBuffer {
         }
     }
 
-    // -- The classification of the first message, if that is a Query which had to wait.
+    // -- The classification of the first message, if that is a Query which had to wait, or has a long text.
     void keep_classified(StatementRef statement) { classified_ = std::move(statement); }
     StatementRef take_classified() { return std::move(classified_); }
+    const StatementRef &classified() const { return classified_; }
+    // Null unless the first message has a long text.
+    std::unique_ptr<LongText> &long_text() { return long_text_; }
     void forget_classified() {
-        if (classified_) {
+        if (classified_ || long_text_) [[unlikely]] {
             classified_ = {};
+            long_text_.reset();
         }
     }
 
@@ -154,6 +168,7 @@ class ClientBuffer {
 
   private:
     StatementRef classified_;
+    std::unique_ptr<LongText> long_text_;
     [[no_unique_address]] Buffer kept_; // the following members use its padding
     uint32_t rest_ = 0;
     Waits waits_ = 0;

@@ -13,6 +13,7 @@ namespace {
 
 bool visit_query(Session &session, std::string_view text, const StatementVisitor &visit) {
     const StatementRef &whole = session.last_statement();
+    text = whole ? whole->readable(text) : text;
     if (!whole || whole->what().kind != StatementKind::multiple) {
         return visit({whole, text});
     }
@@ -43,7 +44,7 @@ class DefinedAhead {
         if (earlier == nullptr || !earlier->statement) {
             return {{}, {}, values};
         }
-        return {earlier->statement->statement(), earlier->statement->text(), values};
+        return {earlier->statement->statement(), earlier->statement->readable_text(), values};
     }
 
   private:
@@ -86,7 +87,8 @@ bool for_each_statement_ahead(Session &session, std::string_view data, const Sta
             continue;
         }
         StatementRef parsed = is_first ? session.last_statement() : classify_for(session, second);
-        if (!visit(defined.define(first, {std::move(parsed), second, {}, false}))) {
+        const std::string_view text = parsed ? parsed->readable(second) : second;
+        if (!visit(defined.define(first, {std::move(parsed), text, {}, false}))) {
             return false;
         }
     }

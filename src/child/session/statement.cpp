@@ -39,7 +39,8 @@ bool must_yield(const Session &session, char type) {
     if ((effects & kMayUnpin) != 0 && answer_reset_query(session, text)) {
         return Step::done;
     }
-    if (statement->what().kind == StatementKind::set && answer_repeated_set(session, statement, text)) {
+    if (statement->what().kind == StatementKind::set &&
+        answer_repeated_set(session, statement, statement->readable(text))) {
         return Step::done;
     }
     if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
@@ -179,9 +180,12 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
         transaction.close_portal();
         [[fallthrough]];
     case 'P':
-        if (!is_buffered(header)) {
-            note_statement({});
-            return on_large_message(*this, header, data);
+        if (header.total() > kLongestRead) [[unlikely]] {
+            if (!is_buffered(header)) {
+                note_statement({});
+                return on_large_message(*this, header, data);
+            }
+            read_long_message(*this, header, data);
         }
         break;
     default: break;

@@ -55,7 +55,7 @@ PreparedStatementRef intern_statement(Session &session, std::string_view text, s
                                       const PreparedStatement *original = nullptr);
 void prepare_by_client_names(Session &session, const Classification &what);
 
-// -- Messages that are not buffered (streamed_messages.cpp).
+// -- Messages that are handled while they arrive (streamed_messages.cpp).
 size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward,
                        ClientBuffer::AfterMessage then = ClientBuffer::AfterMessage::nothing);
 size_t continue_streaming(Session &session, std::string_view data);
@@ -64,6 +64,12 @@ size_t on_copy_data(Session &session, MessageHeader header, std::string_view dat
 bool on_copy_end(Session &session, std::string_view message);
 size_t on_function_call(Session &session, MessageHeader header, std::string_view data);
 size_t on_large_message(Session &session, MessageHeader header, std::string_view data);
+// Called whenever more of a buffered Query or Parse above kLongestRead has arrived.
+[[gnu::cold]] void read_long_message(Session &session, MessageHeader header, std::string_view data);
+// The end of intern_statement() for a long text. Uses the work of read_long_message().
+[[gnu::cold]] PreparedStatementRef intern_long_statement(Session &session, std::string_view text,
+                                                         std::string_view types,
+                                                         PreparedStatementTable::Context context);
 
 // -- Choosing the node (node_selection.cpp).
 RouteSession &route_state_of(Session &session);

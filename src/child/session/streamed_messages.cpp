@@ -1,5 +1,6 @@
 // streamed_messages.cpp: messages that pass through as their bytes arrive: COPY data, the values of a Bind, a
-// FunctionCall, and a Query or Parse that is too large to examine.
+// FunctionCall, and a Query or Parse that is too large to examine. A long text that is buffered is also read as its
+// bytes arrive, so that other sessions are served in between.
 #include "child/session/serving_worker.h"
 
 #include <algorithm>
@@ -107,6 +108,47 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
         }
     }
     return start_streaming(session, header, data, true, then);
+}
+
+void read_long_message(Session &session, MessageHeader header, std::string_view data) {
+    std::string_view text = data.substr(kHeaderBytes, header.body());
+    if (header.type == 'P') {
+        text.remove_prefix(std::min(text.size(), until_nul(text).size() + 1));
+    }
+    std::unique_ptr<LongText> &work = session.buffer.long_text();
+    text = text.substr(0, find_nul(text, work ? work->maker.arrived_bytes() : 0));
+    if (text.size() <= kLongestRead || session.buffer.classified()) {
+        return;
+    }
+    const LexRules rules = session.settings.lex_rules();
+    if (!work || work->maker.rules() != rules) { // an earlier request may have changed the rules
+        work.reset(new LongText{OutlineMaker(rules)});
+        work->copy.reserve(header.type == 'P' ? header.body() : 0);
+    }
+    if (header.type == 'P') {
+        work->copy.append(text.substr(work->copy.size()));
+    }
+    if (data.size() < header.total()) {
+        work->maker.read(text);
+        return;
+    }
+    session.buffer.keep_classified(session.worker.statements().classify_long(text, work->maker));
+    if (header.type == 'Q') {
+        work.reset();
+    }
+}
+
+PreparedStatementRef intern_long_statement(Session &session, std::string_view text, std::string_view types,
+                                           PreparedStatementTable::Context context) {
+    LongText *const work = session.buffer.long_text().get();
+    const StatementRef &classified = session.buffer.classified();
+    if (work == nullptr || !classified || classified->long_bytes() != text.size()) { // not the client's own text
+        return session.worker.prepared().intern(text, types, context, session.worker.statements());
+    }
+    context.classified = &classified;
+    context.copy = &work->copy;
+    work->prepared = session.worker.prepared().intern(text, types, context, session.worker.statements());
+    return work->prepared;
 }
 
 // Handles a Query or Parse that is too large to be buffered.

@@ -130,6 +130,15 @@ void note_code(Session &session, const StatementRef &statement, uint32_t effects
     }
 }
 
+// Handles a text whose outline covers only its beginning. The rest may write any table and call any function.
+[[gnu::cold]] void note_unread_text(Session &session) {
+    note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
+    const auto keeps_state = [](const CatalogUse &use) { return (use.effects & kPinSession) != 0; };
+    if (std::ranges::any_of(session.database().facts.snapshot().uses, keeps_state)) {
+        session.this_lease.traces.add(kPinSession);
+    }
+}
+
 // Whether the names in this statement lead to all code that the session's last requests may have run. They do not show
 // the query of a cursor, or the deferred triggers of earlier statements.
 bool shows_all_code(const Traces &traces, const Classification &what, const CatalogFacts &facts) {
@@ -296,13 +305,17 @@ uint32_t effects_of(Session &session, const StatementRef &statement) {
 }
 
 // Records all that a statement may leave behind. Call before the statement is sent.
-void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text,
+void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view whole_text,
                   std::string_view bound) {
     Lease &lease = session.this_lease;
     const Classification &what = statement->what();
+    const std::string_view text = statement->readable(whole_text);
+    if (statement->is_unread()) [[unlikely]] {
+        note_unread_text(session);
+    }
     lease.traces.follow(sent_kind(what));
     lease.traces.note_running(what);
-    if ((effects & (kOpaque | kDdl)) == kOpaque && passes_ddl(session, statement, text, bound)) {
+    if ((effects & (kOpaque | kDdl)) == kOpaque && passes_ddl(session, statement, whole_text, bound)) {
         lease.changes.note_hidden_ddl(session);
     }
     lease.changes.note_statement(session, statement, effects, text);
@@ -339,7 +352,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     }
     if ((effects & kOpaque) != 0 && !what.functions.empty() &&
         (what.only_queries || what.kind == StatementKind::call)) {
-        note_settings_in_arguments(session, text, bound);
+        note_settings_in_arguments(session, whole_text, bound);
     }
     memory_of(*session.server()).meter.note_effects(session, statement, effects);
     if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {

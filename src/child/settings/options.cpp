@@ -108,6 +108,7 @@ bool is_option_command(const Session &session, const CachedStatement &statement,
     if (what.waits_for_lsn) {
         return !session.pool()->is_plain(); // a plain server may be a standby, and must wait itself
     }
+    text = statement.readable(text);
     return what.pooler_setting &&
            (is_pooler_item(what.name) || std::ranges::any_of(custom_settings_in(what, text), is_pooler_item) ||
             std::ranges::any_of(set_config_calls(text, {}), is_pooler_item, &SetConfigCall::name));

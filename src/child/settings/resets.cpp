@@ -24,11 +24,14 @@ constexpr size_t kMaxLookAhead = 8192;
 enum class BatchRest : uint8_t { its_own, others, unknown };
 
 // Whether a statement resets one of the client's startup settings, as far as its text and the catalog show.
-bool resets_startup(const Session &session, const Classification &what, std::string_view text) {
+bool resets_startup(const Session &session, const CachedStatement &statement, std::string_view whole_text) {
+    const Classification &what = statement.what();
+    const std::string_view text = statement.readable(whole_text);
     const CatalogFacts &facts = session.database().facts;
     const bool unread = what.kind == StatementKind::do_block || what.kind == StatementKind::multiple ||
                         what.kind == StatementKind::unknown;
-    if (((facts.effects_of(what) & kResetsInside) != 0 || (unread && facts.names_resetting_function(text))) &&
+    if (((facts.effects_of(what) & kResetsInside) != 0 || statement.is_unread() ||
+         (unread && facts.names_resetting_function(text))) &&
         session.settings.started_with_one_of(facts.reset_settings())) {
         return true;
     }
@@ -46,7 +49,7 @@ ResetCheck check_reset(Session &session, const StatementRef &statement, uint32_t
     }
     if ((effects & kResetsInside) == 0 || session.settings.at_start()->empty() || session.pool()->shares_state() ||
         (session.server() != nullptr && server_has_startup_settings(session)) ||
-        !resets_startup(session, statement->what(), text)) {
+        !resets_startup(session, *statement, text)) {
         return ResetCheck::ok;
     }
     require_startup_settings(session);

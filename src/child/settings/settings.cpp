@@ -408,7 +408,11 @@ void note_session_state(Session &session, const Classification &what, uint32_t e
 
 // Called for a query or CALL with an opaque function, which may run an argument as dynamic SQL.
 void note_settings_in_arguments(Session &session, std::string_view text, std::string_view bound) {
-    note_custom_settings(session, custom_settings_in_arguments(text, bound), {});
+    if (auto names = custom_settings_in_arguments(text, bound)) {
+        note_custom_settings(session, std::move(*names), {});
+    } else {
+        session.this_lease.traces.add(kPinSession);
+    }
 }
 
 bool settings_show_path(const Session &session) {

@@ -17,7 +17,7 @@ namespace pgbalancer {
 namespace {
 
 uint64_t hash_of(std::string_view text, std::string_view types, std::string_view settings) {
-    uint64_t hash = std::hash<std::string_view>{}(text);
+    uint64_t hash = std::hash<std::string_view>{}(text.substr(0, kLongestRead)) + text.size();
     hash = hash * 0xff51afd7ed558ccd ^ std::hash<std::string_view>{}(types);
     return hash * 0xff51afd7ed558ccd ^ std::hash<std::string_view>{}(settings);
 }
@@ -93,13 +93,13 @@ PreparedStatementRef PreparedStatementTable::intern(std::string_view text, std::
         }
     }
     auto *statement = new PreparedStatement;
-    statement->text_ = text;
+    statement->text_ = context.copy && !context.copy->empty() ? std::exchange(*context.copy, {}) : std::string(text);
     statement->types_ = types;
     statement->settings_ = context.settings;
     statement->rules_ = context.rules;
-    statement->has_literals_ = may_have_literals(text);
+    statement->has_literals_ = text.size() > kLongestRead || may_have_literals(text);
     statement->literal_settings_ = statement->has_literals_ ? context.literal_settings : std::string_view();
-    statement->statement_ = cache.classify(text, context.rules);
+    statement->statement_ = context.classified ? *context.classified : cache.classify(text, context.rules);
     statement->hash_ = hash;
     statement->table_ = this;
     statement->catalog_generation_ = context.catalog_generation;
@@ -110,6 +110,9 @@ PreparedStatementRef PreparedStatementTable::intern(std::string_view text, std::
     statement->server_name_ = std::string(kServerStatementPrefix) + number;
     statements_.emplace(hash, statement);
     PreparedStatementRef made(statement);
+    if (made->statement()->is_long()) {
+        return made; // keeping it would cost megabytes
+    }
     if (recent_.size() < kRecent) {
         recent_.push_back(made);
     } else {
@@ -126,7 +129,8 @@ PreparedStatementRef PreparedStatementTable::with_types(const PreparedStatement 
                    .rules = other.rules_,
                    .catalog_generation = other.catalog_generation_,
                    .now_ms = other.versioned_ms_,
-                   .literal_settings = other.literal_settings_},
+                   .literal_settings = other.literal_settings_,
+                   .classified = &other.statement_},
                   cache);
 }
 

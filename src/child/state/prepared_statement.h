@@ -29,6 +29,8 @@ class PreparedStatementTable;
 class PreparedStatement {
   public:
     const std::string &text() const { return text_; }
+    // The text for analysis (CachedStatement::readable()). It must not be sent.
+    std::string_view readable_text() const { return statement_->readable(text_); }
     // The tail of the Parse message: count and object ids of the parameter types, as on the wire.
     const std::string &types() const { return types_; }
     // Like types(), with the types that a server inferred when it described the statement with this ShapeHash.
@@ -116,8 +118,10 @@ class PreparedStatementTable {
         LexRules rules;
         uint64_t catalog_generation; // grows with DDL seen by any worker
         int64_t now_ms;
-        std::string_view literal_settings{}; // ParameterSet::literal_settings(); empty if they are not known
-        PreparedStatementRef likely{};       // compared first, because clients repeat statements; may be null
+        std::string_view literal_settings{};      // ParameterSet::literal_settings(); empty if they are not known
+        PreparedStatementRef likely{};            // compared first, because clients repeat statements; may be null
+        const StatementRef *classified = nullptr; // the text's classification, if it is known
+        std::string *copy = nullptr;              // if not empty, a copy of the text that intern() may take
     };
     PreparedStatementRef intern(std::string_view text, std::string_view types, const Context &context,
                                 StatementCache &cache);

@@ -80,9 +80,12 @@ bool is_transaction_command(StatementKind kind) {
     return kind == StatementKind::begin || kind == StatementKind::commit || kind == StatementKind::rollback;
 }
 
-std::vector<std::string> custom_settings_in_arguments(std::string_view text, std::string_view bound) {
+std::optional<std::vector<std::string>> custom_settings_in_arguments(std::string_view text, std::string_view bound) {
     std::vector<std::string> names;
-    add_settings_in_literals(text, names);
+    if (!add_settings_in_literals(text, names)) {
+        return std::nullopt;
+    }
+    sort_unique(names);
     constexpr size_t kMaxParameters = 16;
     for (size_t number = 1; number <= kMaxParameters; number++) {
         add_setting_in_argument(bound_value(bound, number).value_or(""), names);

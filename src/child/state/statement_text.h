@@ -7,6 +7,7 @@
 #include "sql/statement_text.h"
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -27,7 +28,8 @@ struct SetConfigCall {
 // `bound` is the part of the statement's Bind after its two names, as far as it has arrived.
 std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_view bound = {});
 // Names of the custom settings in arguments that are a SET statement, as in SELECT run('SET app.tenant = 1').
-std::vector<std::string> custom_settings_in_arguments(std::string_view text, std::string_view bound);
+// Returns nullopt if the text has too many such arguments to examine.
+std::optional<std::vector<std::string>> custom_settings_in_arguments(std::string_view text, std::string_view bound);
 // Whether the text calls set_config for a setting that is built in, or whose name is not a plain literal.
 bool calls_set_config_for_others(std::string_view text);
 

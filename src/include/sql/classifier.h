@@ -22,6 +22,8 @@ namespace pgbalancer {
 constexpr uint32_t kUnknownEffects = kOpaque | kSetsSetting | kMayUnpin | kTransactionControl | kResetsInside;
 
 [[nodiscard]] Classification classify_text(std::string_view sql, LexRules rules);
+// Returns kind `unknown`, with the text's routing hint.
+[[nodiscard]] Classification classify_unparsed(std::string_view sql);
 
 // Brings a list of names into the form that a Classification has: sorted and without repetitions.
 template <class Names> void sort_unique(Names &names) {

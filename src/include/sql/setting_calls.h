@@ -17,8 +17,13 @@ namespace pgbalancer {
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text);
 // Adds the custom setting of an argument that is a SET statement, as in SELECT run('SET app.tenant = 1').
 void add_setting_in_argument(std::string_view value, std::vector<std::string> &names);
-// Does the same for each literal of the text.
-void add_settings_in_literals(std::string_view text, std::vector<std::string> &names);
+// Does the same for each literal of the text. Returns false if a long text has too many to examine.
+[[nodiscard]] bool add_settings_in_literals(std::string_view text, std::vector<std::string> &names);
+
+struct SettingCalls;
+// Like setting_calls_in(), for a part of a long text. Reads only the surroundings of the commands and calls that begin
+// in that part. If there are too many, it sets `keeps_state`.
+void add_setting_calls(std::string_view text, size_t from, size_t until, SettingCalls &calls);
 
 // Returns the settings that a text resets, in lower case and text order. "all" stands for RESET ALL, DISCARD ALL, or a
 // name that is not shown.

@@ -1,13 +1,14 @@
 // statement_cache.h: maps a statement's text to its Classification, and parses each fingerprint only once.
 //
 // Owned by one worker, single-threaded. A hit costs at most one lexical pass and no allocation. The number of entries
-// and their size are limited; a text that is too large is parsed every time. Results are reference counted. A result
+// and their size are limited; a long text (outline.h) is analyzed every time. Results are reference counted. A result
 // and its Classification stay valid while a reference exists, even after eviction or after the cache is destroyed.
 #pragma once
 
 #include "sql/catalog_facts.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
+#include "sql/outline.h"
 
 #include <array>
 #include <cstddef>
@@ -28,11 +29,19 @@ class RecentTexts;
 class CachedStatement {
   public:
     const Classification &what() const { return what_; }
+    // Returns what analysis may read of this statement's `text`: all of it, or the outline of a long text.
+    std::string_view readable(std::string_view text) const { return outline_ ? outline_->text : text; }
+    bool is_long() const { return outline_ != nullptr; }
+    size_t long_bytes() const { return outline_ ? outline_->whole_bytes : 0; }
+    // Whether the outline covers only the text's beginning. The rest may do anything.
+    bool is_unread() const { return outline_ && outline_->covers == Outline::Covers::beginning; }
+    // Whether the whole text is short enough to replace calls in it (sequence_calls.h).
+    bool can_be_rewritten() const { return long_bytes() <= 4 * kLongestRead; }
     // without_constants() of the first text that had this fingerprint.
     const std::string &shown_text() const { return shown_text_; }
     // A hash of shown_text(), which is the same in all workers.
     uint16_t shape() const { return shape_; }
-    // The text and the identity in `bctl top`. The digest is the same in all workers, and covers all of a long text.
+    // The text and the identity in `bctl top`. The digest is the same in all workers, and covers all of readable().
     std::string counted_text() const;
     uint64_t digest() const { return digest_; }
     // Returns the text's effects together with those that the catalog adds. The result is computed once per version of
@@ -61,7 +70,7 @@ class CachedStatement {
   private:
     friend class StatementCache;
     friend class StatementRef;
-    CachedStatement(std::string_view sql, LexRules rules);
+    CachedStatement(std::string_view sql, LexRules rules, std::unique_ptr<const Outline> outline = nullptr);
     [[gnu::noinline]] ~CachedStatement() = default; // so that ~StatementRef() is short enough to be inlined
 
     struct Memo {
@@ -78,6 +87,7 @@ class CachedStatement {
         return known.stamp == facts.stamp() ? known : add_memo(facts);
     }
     Memo &add_memo(const CatalogFacts &facts);
+    std::unique_ptr<const Outline> outline_; // null unless the text is long
     Classification what_;
     uint32_t references_ = 0;
     uint8_t next_memo_ = 0;
@@ -135,6 +145,8 @@ class StatementCache {
 
     // Never returns null. `sql` is a whole Query or Parse text without its terminating NUL.
     [[nodiscard]] StatementRef classify(std::string_view sql, LexRules rules);
+    // The same for a long text, of which `maker` may have read some already.
+    [[nodiscard]] StatementRef classify_long(std::string_view sql, OutlineMaker &maker);
 
     const Counters &counters() const { return counters_; }
     size_t capacity() const { return capacity_; }

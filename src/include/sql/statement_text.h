@@ -117,9 +117,9 @@ bool may_have_literals(std::string_view text);
 // Whether a DDL statement may create or replace a function or a trigger. May also return true for other statements.
 bool may_define_function(std::string_view text);
 
-// The first `max_bytes` bytes of an SQL text, for the log. A text that mentions a password, a secret or encryption is
-// masked from its first string constant on. It is not parsed: a password may be in a DO block, or in a text with a
-// mistake.
+// The first `max_bytes` bytes of an SQL text, for the log. A text that is long (outline.h), or mentions a password, a
+// secret or encryption, is masked from its first string constant on. It is not parsed: a password may be in a DO block,
+// or in a text with a mistake.
 std::string masked_statement(std::string_view sql, size_t max_bytes);
 
 } // namespace pgbalancer

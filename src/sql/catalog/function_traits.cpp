@@ -6,6 +6,7 @@
 #include "sql/ddl_change.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
+#include "sql/text/word_search.h"
 
 #include <algorithm>
 #include <iterator>
@@ -282,7 +283,19 @@ FunctionTraits::FunctionTraits(std::string_view words) {
 
 bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
 
-bool creates_objects(std::string_view text) { return has_defining_command(every_word(lower_case(text))); }
+bool creates_objects(std::string_view text) {
+    WordSearch search(text, {"cre", "lte", "mpo"}); // parts of kDefiningCommands
+    for (std::string_view word; !(word = search.next()).empty();) {
+        if (word.size() <= 7 && is_command(kDefiningCommands, lower_case(word))) {
+            search.charge(WordSearch::kWindow);
+            const std::string_view command(word.begin(), text.end());
+            if (has_defining_command(every_word(lower_case(command.substr(0, WordSearch::kWindowBytes))))) {
+                return true;
+            }
+        }
+    }
+    return search.gave_up();
+}
 
 bool changes_roles(std::string_view text) {
     static constexpr std::string_view kDefinitions[] = {"create", "alter", "drop"};

@@ -647,6 +647,14 @@ Classification classify_canonical(const CanonicalText &canonical) {
     return what;
 }
 
+Classification with_hint(Classification what, std::string_view sql) {
+    const HintValue value = routing_hint(sql);
+    what.hint = value.hint;
+    what.hint_node = value.node;
+    what.hint_ticket = !value.ticket.empty();
+    return what;
+}
+
 } // namespace
 
 bool is_ddl_statement(const PgQuery__Node &statement) {
@@ -661,11 +669,9 @@ Classification classify_text(std::string_view sql, LexRules rules) {
     if (canonical && what.kind == StatementKind::unknown && wait_arguments(canonical->text)) {
         what.waits_for_lsn = what.pooler_setting = true;
     }
-    const HintValue value = routing_hint(sql);
-    what.hint = value.hint;
-    what.hint_node = value.node;
-    what.hint_ticket = !value.ticket.empty();
-    return what;
+    return with_hint(std::move(what), sql);
 }
+
+Classification classify_unparsed(std::string_view sql) { return with_hint(unknown(), sql); }
 
 } // namespace pgbalancer

@@ -1,6 +1,7 @@
 #include "sql/parsed_commands.h"
 
 #include "common/text.h"
+#include "sql/outline.h"
 #include "sql/statement/parse_tree.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
@@ -201,6 +202,9 @@ std::optional<ResetCommand> take_reset_command(TokenReader &tokens) {
 
 std::vector<ResetCommand> read_reset_commands(std::string_view sql) {
     std::vector<ResetCommand> commands;
+    if (sql.size() > kLongestRead) {
+        return commands;
+    }
     for (TokenReader tokens(sql); !tokens.skip_space().empty();) {
         if (tokens.take(";")) {
             continue;

@@ -15,8 +15,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Longer texts and larger results are not cached. This bounds an entry's size and the odds of a fingerprint collision.
-constexpr size_t kLongestKept = 256 * 1024;
+// Long texts and larger results are not cached. This bounds an entry's size and the odds of a fingerprint collision.
 constexpr size_t kLargestKept = 8 * 1024;
 
 size_t size_in_bytes(const Classification &what) {
@@ -36,15 +35,25 @@ bool ends_with_generated_name(const Classification &what) {
     return what.kind == StatementKind::savepoint || (what.kind == StatementKind::deallocate && !what.name.empty());
 }
 
+Classification classify_outline(const Outline &outline, LexRules rules) {
+    if (outline.covers == Outline::Covers::grammar) {
+        return classify_text(outline.text, rules);
+    }
+    Classification what = classify_unparsed(outline.text);
+    what.effects |= outline.keeps_state ? kPinSession : kNoEffect;
+    return what;
+}
+
 } // namespace
 
-CachedStatement::CachedStatement(std::string_view sql, LexRules rules)
-    : what_(classify_text(sql, rules)), shown_text_(without_constants(sql, rules)),
+CachedStatement::CachedStatement(std::string_view sql, LexRules rules, std::unique_ptr<const Outline> outline)
+    : outline_(std::move(outline)), what_(outline_ ? classify_outline(*outline_, rules) : classify_text(sql, rules)),
+      shown_text_(without_constants(readable(sql), rules)),
       shape_(static_cast<uint16_t>(std::hash<std::string>{}(shown_text_))) {
     // This key is no secret. A forged collision only adds up the figures of two statements.
     const FingerprintKey common_key({0x1e3779b97f4a7c15, 0x02b2ae3d27d4eb4f});
-    const bool by_tokens = sql.size() <= kLongestKept && !ends_with_generated_name(what_);
-    const auto tokens = by_tokens ? fingerprint(sql, common_key, rules) : std::nullopt;
+    const bool by_tokens = !ends_with_generated_name(what_);
+    const auto tokens = by_tokens ? fingerprint(readable(sql), common_key, rules) : std::nullopt;
     digest_ = tokens ? tokens->low : std::hash<std::string>{}(counted_text());
 }
 
@@ -106,13 +115,22 @@ void StatementCache::insert(const Fingerprint &key, const StatementRef &statemen
     ++counters_.evictions;
 }
 
+StatementRef StatementCache::classify_long(std::string_view sql, OutlineMaker &maker) {
+    ++counters_.uncached;
+    return StatementRef(new CachedStatement(sql, maker.rules(), std::make_unique<Outline>(maker.finish(sql))));
+}
+
 StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
     uint32_t digest = 0;
     if (const StatementRef *known = recent_texts_->find(sql, rules, digest)) {
         ++counters_.hits;
         return *known;
     }
-    const auto key = sql.size() <= kLongestKept ? fingerprint(sql, key_, rules) : std::nullopt;
+    if (sql.size() > kLongestRead) [[unlikely]] {
+        OutlineMaker maker(rules);
+        return classify_long(sql, maker);
+    }
+    const auto key = fingerprint(sql, key_, rules);
     if (!key) {
         ++counters_.uncached;
         return StatementRef(new CachedStatement(sql, rules));

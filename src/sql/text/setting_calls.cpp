@@ -6,8 +6,10 @@
 
 #include "common/text.h"
 #include "sql/classifier.h"
+#include "sql/outline.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
+#include "sql/text/word_search.h"
 
 #include <utility>
 
@@ -17,6 +19,7 @@ namespace {
 
 // The bytes that are read for one command or call. This bounds the time for a text that never ends them.
 constexpr size_t kLongestCommand = 4096;
+constexpr size_t kLongCommands = 200; // later commands of a text get only kLongestSetInData
 constexpr size_t kLongestSetInData = 256;
 
 bool has_dot(std::string_view name) { return name.find('.') != std::string_view::npos; }
@@ -164,7 +167,10 @@ class SettingReader {
         return token.is(";") || token.is(">") || (token.is("\"") && !rest.empty() && !TokenReader::is_blank(rest[0]));
     }
 
-    TokenReader ahead() const { return TokenReader(tokens_.rest().substr(0, kLongestCommand)); }
+    TokenReader ahead() {
+        return TokenReader(
+            tokens_.rest().substr(0, ++commands_ <= kLongCommands ? kLongestCommand : kLongestSetInData));
+    }
     void note_reset(const SettingName &name = {}) { found.resets.push_back(name.is_whole ? name.text : "all"); }
     void note_set(const SettingName &name) {
         if (name.is_whole && has_dot(name.text) && !token_scanner_detail::is_digit(name.text[0])) {
@@ -279,12 +285,22 @@ class SettingReader {
     std::string_view line_;           // the -- comment that is being read
     bool begins_after_line_ = false;  // a statement could begin before that comment
     std::vector<bool> open_comments_; // for each open /*, whether a statement could begin before it
+    size_t commands_ = 0;
     bool assigns_set_ = false;
     bool executes_ = false;
     bool updates_ = false;
     bool connects_ = false;
     bool disconnects_ = false;
 };
+
+// Whether SettingReader may find something at a SET that these tokens follow. Most belong to UPDATE or ALTER.
+bool may_set_setting(TokenReader tokens, bool follows_quote) {
+    const SettingName name = take_target(tokens);
+    const bool assigns = tokens.take("=") || tokens.take("to");
+    return (!name.is_whole && follows_quote) || (assigns && (has_dot(name.text) || name.text == "seed")) ||
+           ((assigns || name.text == "timezone" || name.text == "session_authorization") &&
+            (tokens.take("default") || tokens.take("local")));
+}
 
 bool may_hide_commands(StatementKind kind) {
     return kind == StatementKind::multiple || kind == StatementKind::do_block || kind == StatementKind::unknown;
@@ -314,6 +330,36 @@ SettingCalls setting_calls_in(std::string_view text) {
     sort_unique(calls.sets);
     sort_unique(calls.resets);
     return calls;
+}
+
+void add_setting_calls(std::string_view text, size_t from, size_t until, SettingCalls &calls) {
+    constexpr size_t kBytesBefore = 32;
+    WordSearch search(text, {"set"}, from, until);
+    for (SqlToken word; !(word.text = search.next()).empty();) {
+        const auto at = static_cast<size_t>(word.text.data() - text.data());
+        std::string_view before = text.substr(0, at).substr(at - std::min(at, kBytesBefore));
+        const std::string_view last = before.substr(0, before.find_last_not_of(" \t") + 1);
+        if (word.is("set")) {
+            search.charge(WordSearch::kFewTokens);
+            const TokenReader after(text.substr(at + word.text.size(), WordSearch::kWindowBytes));
+            if (!may_set_setting(after, last.ends_with('\'') || last.ends_with('$'))) {
+                continue;
+            }
+        } else if (!word.is_any({"reset", "set_config", "setseed"})) {
+            continue;
+        }
+        search.charge(WordSearch::kWindow);
+        // A statement may begin after a comment whose own beginning is out of sight.
+        before = last.ends_with('\n') || last.ends_with("*/") ? before.substr(before.size()) : before;
+        const SettingCalls found =
+            SettingReader(text.substr(at - before.size(), before.size() + WordSearch::kWindowBytes)).found;
+        calls.sets.insert(calls.sets.end(), found.sets.begin(), found.sets.end());
+        calls.resets.insert(calls.resets.end(), found.resets.begin(), found.resets.end());
+        calls.keeps_state |= found.keeps_state;
+    }
+    calls.keeps_state |= search.gave_up();
+    sort_unique(calls.sets);
+    sort_unique(calls.resets);
 }
 
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text) {
@@ -355,12 +401,29 @@ void add_setting_in_argument(std::string_view value, std::vector<std::string> &n
     }
 }
 
-void add_settings_in_literals(std::string_view text, std::vector<std::string> &names) {
-    for (size_t i = 0; i < text.size(); i++) {
-        if (text[i] == '\'' || text[i] == '$') {
-            add_setting_in_argument(text.substr(i + 1), names);
+bool add_settings_in_literals(std::string_view text, std::vector<std::string> &names) {
+    const auto is_quote = [](char c) { return c == '\'' || c == '$'; };
+    if (text.size() <= kLongestRead) {
+        for (size_t i = 0; i < text.size(); i++) {
+            if (is_quote(text[i])) {
+                add_setting_in_argument(text.substr(i + 1), names);
+            }
+        }
+        return true;
+    }
+    WordSearch search(text, {"set"});
+    for (std::string_view word; !(word = search.next()).empty();) {
+        const char *const earliest = word.begin() - std::min<size_t>(word.begin() - text.begin(), kLongestSetInData);
+        const char *start = word.begin();
+        for (; word.size() == 3 && start > earliest && TokenReader::is_blank(start[-1]); start--) {
+            search.charge(1);
+        }
+        if (word.size() == 3 && start > earliest && is_quote(start[-1])) {
+            search.charge(WordSearch::kFewTokens);
+            add_setting_in_argument({start, text.end()}, names);
         }
     }
+    return !search.gave_up();
 }
 
 std::optional<SetConfigArguments> next_set_config(std::string_view text, size_t &at) {

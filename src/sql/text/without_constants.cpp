@@ -1,6 +1,7 @@
 // without_constants.cpp: the text of a statement as it may be shown in a list or in the log.
 #include "common/passwords.h"
 #include "common/text.h"
+#include "sql/outline.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
 
@@ -156,11 +157,9 @@ std::string without_constants(std::string_view sql, LexRules rules) {
     const auto is_high = [](char c) { return static_cast<unsigned char>(c) >= 0x80; };
     const std::string_view readable(sql.begin(),
                                     rules.ascii_safe_encoding ? sql.end() : std::ranges::find_if(sql, is_high));
-    constexpr size_t kLongestScannedTwice = 65536;
-    const bool is_long = readable.size() > kLongestScannedTwice;
-    ConstantRemover remover(readable, is_long);
+    ConstantRemover remover(readable, false);
     const bool is_doubtful = !scan_tokens(readable, rules, remover) || readable.size() < sql.size();
-    if (remover.is_full() && !is_long) {
+    if (remover.is_full()) {
         remover = ConstantRemover(readable, true);
         (void)scan_tokens(readable, rules, remover);
     }
@@ -174,8 +173,9 @@ std::string masked_statement(std::string_view sql, size_t max_bytes) {
     if (quote == std::string_view::npos) {
         return std::string(shown);
     }
-    const std::string lower = lower_case(sql);
-    const bool sensitive = has_url_with_password(sql) || std::ranges::any_of(kWords, [&lower](auto word) {
+    const bool is_long = sql.size() > kLongestRead; // not searched
+    const std::string lower = is_long ? std::string() : lower_case(sql);
+    const bool sensitive = is_long || has_url_with_password(sql) || std::ranges::any_of(kWords, [&lower](auto word) {
                                return lower.find(word) != std::string::npos;
                            });
     return sensitive ? std::string(shown.substr(0, quote)).append(kMask) : std::string(shown);

@@ -7,6 +7,7 @@ import asyncpg
 import pytest
 
 from support import frontend as fe
+from support.backend import sqlstates
 from support.balancer import PgBalancer
 from support.freshness import SETTINGS, Read, answer_in, await_standby, catch_up, pause_replay, read
 from support.paths import postgres_major
@@ -114,6 +115,29 @@ def test_a_large_insert_holds_only_its_table(client, shapes, reason):
     assert read(client, fe.query("INSERT INTO visits VALUES " + ", ".join(rows))) == Read([], "primary", reason)
     assert read(client, fe.query(READ)) == ON_STANDBY
     assert read(client, fe.query("SELECT count(*) FROM visits")).reason == "read your writes: visits"
+    client.rows("TRUNCATE visits")
+
+
+@pytest.mark.parametrize("protocol", ["simple", "extended"])
+def test_bulk_writes_hold_only_their_table(client, protocol):
+    values = ["DEFAULT", "NULL", "'a'", "'b'::text", "CAST(-1 AS text)", f"'{'c' * 200}'"]
+    rows = [f"({value})" for value in random.Random(1).choices(values, k=40_000)]
+    branches = " ".join(f"WHEN (note = '{number}') THEN {values[1 + number % 5]}" for number in range(2000))
+    inserts = [f"INSERT INTO visits VALUES {', '.join(rows[:count])} ON CONFLICT DO NOTHING RETURNING 1" for count in (2000, 40_000)]
+    scripts = [f"INSERT INTO visits VALUES {row};" for row in rows[:2000]] if protocol == "simple" else []
+    for sql in *inserts, f"UPDATE visits SET note = CASE {branches} END WHERE false", "".join(scripts):
+        assert sqlstates(client.ask(fe.query(sql) if protocol == "simple" else fe.extended(sql) + fe.sync())) == []
+        assert read(client, fe.query(READ)) == ON_STANDBY
+        assert read(client, fe.query("SELECT count(*) FROM visits")).reason == "read your writes: visits"
+    client.rows("TRUNCATE visits")
+
+
+@pytest.mark.parametrize("comment_bytes", [0, 70_000], ids=["repeated", "unread"])
+def test_a_write_at_the_end_of_a_long_statement_is_seen(client, oracle, comment_bytes):
+    rows = ", ".join(f"(lower('{number}'))" for number in range(6000))
+    client.rows(f"/*{' ' * comment_bytes}*/ SELECT count(*) FROM (VALUES {rows}, (visit()::text), ('')) v")
+    count = "SELECT count(*) FROM visits"
+    assert read(client, fe.query(count)).answer == oracle.rows(count)
     client.rows("TRUNCATE visits")
 
 
