@@ -514,7 +514,7 @@ constexpr Parameter kTable[] = {
     {"primary_routing_query_pattern_list", load_balancing, PatternsType{&Config::primary_routing_query_pattern_list, PatternKind::queries}, kReload,
      "Queries that always go to the primary.",
      "Matching ignores case and a final semicolon. Inside a pattern, write a semicolon as '\\;'. Testing these patterns costs CPU time "
-     "for every read."},
+     "for every read. If the list is not empty, a statement above 64 KiB counts as matching."},
     {"user_redirect_preference_list", load_balancing, RedirectsType{&Config::user_redirect_preference_list}, kReload,
      "Preferred nodes for the reads of certain users, such as 'report.*:standby, batch:1(0.5)'.",
      "The first match applies. With 'batch:1(0.5)', node 1 gets half of the reads of user batch. A change affects only new clients."},
