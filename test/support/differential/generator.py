@@ -38,6 +38,8 @@ _RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
 # Conversations of readers have the characters there, and the others change the settings.
 _LEXICAL_SETTINGS = re.compile(r"standard_conforming_strings|client_encoding")
 _DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
+# A documented difference: if such a statement is skipped or rolled back, other sessions can read the setting as empty.
+_MAKES_CUSTOM = re.compile(r"SET app\.")
 # A documented difference: a switchover disconnects listeners.
 _LISTENS = re.compile(r"\bLISTEN|listens")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
@@ -91,6 +93,9 @@ class Generator:
                 session = chance.choice(self._sessions)
             (form,) = chance.choices(list(self._forms), self._forms.values())
             parts = form(session)
+            if parts and form == self._simple and _MAKES_CUSTOM.search(parts[0].arguments[0]):
+                taken.append(Step(session.who, (Part("query", ("COMMIT",)),)))
+                session.in_transaction = False
             if parts:
                 taken.append(Step(session.who, tuple(parts)))
         for what in self._operations:
@@ -111,6 +116,7 @@ class Generator:
             refused = refused or session.prepared and _HIDES_PERMANENT.search(text)
             refused = refused or session.has_reset_path and "SET TRANSACTION" in text
             refused = refused or self._readers and _LEXICAL_SETTINGS.search(text)
+            refused = refused or not alone and _MAKES_CUSTOM.search(text)
             refused = refused or self._operations and _LISTENS.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))

@@ -106,7 +106,7 @@ FAMILIES = {
         RESET app.tenant
         RESET ALL
         DISCARD ALL
-        SHOW app.tenant
+        SELECT current_setting('app.tenant')
         SELECT current_setting('app.tenant', true)
     """,
     "alone": """
