@@ -103,8 +103,13 @@ FAMILIES = {
     "custom": """
         SET app.tenant = '{v}'
         SET app.tenant = '{v}'
+        SELECT pg_try_advisory_lock_shared(9)
+        SELECT pg_try_advisory_lock_shared(9)
+        SELECT current_setting('app.tenant', true)
         RESET app.tenant
         RESET ALL
+        DISCARD ALL
+        DISCARD ALL
         DISCARD ALL
         SELECT current_setting('app.tenant')
         SELECT current_setting('app.tenant', true)

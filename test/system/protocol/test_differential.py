@@ -136,7 +136,7 @@ def test_same_outcome(differential, configuration):
 
 @pytest.mark.timeout(180)
 def test_same_outcome_with_custom_settings_and_pins(differential):
-    _fuzz(differential("session"), 1000, 60, "1", character={"sequence": 100, "custom": 100, "session": 10})
+    _fuzz(differential("session"), 1500, 60, "1", character={"sequence": 20, "custom": 200})
 
 
 @pytest.mark.long
