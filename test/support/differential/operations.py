@@ -2,7 +2,8 @@
 
 from collections import Counter
 
-from ..moving_cluster import await_outcome, outcomes, primary_of, states
+from ..balancer import PgBalancer
+from ..moving_cluster import MovingCluster, await_outcome, outcomes, primary_of, states
 from ..postgres import PostgresCluster
 from ..rest_client import RestClient
 from ..upgrades import upgrade
@@ -16,7 +17,7 @@ _NOT_REPLICATED = """SELECT oid::regclass::text, relkind FROM pg_class
 class Operations:
     """Makes the events of a conversation happen. An operation waits until no session is in its way, since sessions take turns."""
 
-    def __init__(self, cluster: PostgresCluster, balancer, dbnames: list[str], standbys: Standbys):
+    def __init__(self, cluster: PostgresCluster, balancer: PgBalancer, dbnames: list[str], standbys: Standbys):
         self._cluster, self._balancer, self._dbnames, self._standbys = cluster, balancer, dbnames, standbys
         self._due: list[str] = []
         self.done: Counter[str] = Counter()
@@ -43,6 +44,7 @@ class Operations:
     def _switch_over(self) -> None:
         """The standby that can be paused and the primary change places."""
         cluster, balancer = self._cluster, self._balancer
+        assert isinstance(cluster, MovingCluster)
         self._standbys.happen("resume")
         unreplicated = {dbname: self._unreplicated(dbname) for dbname in self._dbnames}
         successor, number = cluster.nodes.index(cluster.standbys[1]), len(outcomes(balancer, "switchover")) + 1
@@ -55,10 +57,12 @@ class Operations:
 
     def _unreplicated(self, dbname: str) -> str:
         """Returns SQL that puts back what no standby has. A standby lacks unlogged rows, and has each sequence further ahead."""
-        primary, sql = self._cluster.primary, []
+        primary = self._cluster.primary
+        sql: list[str] = []
         for name, kind in primary.query(_NOT_REPLICATED, dbname=dbname):
             if kind == "S":
-                sql += primary.query(f"SELECT format('SELECT setval(''{name}'', %s, %L)', last_value, is_called) FROM {name}", dbname=dbname)[0]
+                ((value, is_called),) = primary.query(f"SELECT last_value, is_called FROM {name}", dbname=dbname)
+                sql.append(f"SELECT setval('{name}', {value}, {is_called})")
             else:
                 rows = primary.scalar(f"SELECT quote_literal(coalesce(array_agg(x), '{{}}')) FROM {name} x", dbname=dbname)
                 sql.append(f"INSERT INTO {name} SELECT * FROM unnest({rows}::{name}[])")
