@@ -267,9 +267,14 @@ void DeferredTransaction::carry(StateArchive &archive, Session &session) {
     if (archive.is_restoring() && !rest.empty()) {
         keep_rest_of_result(std::string(rest));
     }
+    const Topology &nodes = session.worker.topology();
+    const bool has_lost_reads =
+        archive.value(7, !none() && (read_nodes_ & nodes.nodes_ahead_since(primary_losses_)) != 0);
     if (archive.is_restoring()) { // nodes may have other indexes now, and each worker has its own count
+        constexpr int kLossesOfAll =
+            2; // after so many, every node counts as ahead, so check_reads() fails the transaction
         read_nodes_ = queried_ ? kAllNodeBits : NodeBits{0};
-        primary_losses_ = session.worker.topology().primary_losses();
+        primary_losses_ = static_cast<uint16_t>(nodes.primary_losses() - (has_lost_reads ? kLossesOfAll : 0));
     }
     archive.require(begin_ || !deferred());
 }

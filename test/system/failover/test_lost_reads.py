@@ -8,6 +8,7 @@ from support import frontend, processes
 from support.freshness import answer_in, await_standby
 from support.moving_cluster import await_outcome, await_writes, data_directories, installed, primary_of, restarting
 from support.raw_client import connected
+from support.upgrades import upgrade
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -45,10 +46,10 @@ def outcome(messages) -> tuple:
 
 def test_a_transaction_that_has_read_a_lost_commit_fails(moving, guard, stack):
     balancer = guard(**SETTINGS)
-    writer, waiting, idle, committing, nested, unread = (reporting(stack, balancer) for _ in range(6))
+    writer, waiting, idle, committing, nested, upgraded, unread = (reporting(stack, balancer) for _ in range(7))
     stop_sending(stack, moving.primary, "server1", "server2")
     writer.rows("INSERT INTO written VALUES (1)")
-    for client in waiting, idle, committing:
+    for client in waiting, idle, committing, upgraded:
         read_in_transaction(client, 0, 1)
     read_in_transaction(nested, 0, 1, "SAVEPOINT s", "SET LOCAL application_name = 'inner'")
     unread.rows("BEGIN")
@@ -66,6 +67,8 @@ def test_a_transaction_that_has_read_a_lost_commit_fails(moving, guard, stack):
         client.rows("ROLLBACK")
         assert client.value(READ) == "0"
     assert nested.value("SHOW application_name") == nested.parameters["application_name"] != "inner"
+    upgrade(balancer)
+    assert outcome(upgraded.query(WRITE)) == (["40001"], "E")
     unread.rows(f"{WRITE}; COMMIT")
     assert moving.nodes[primary_of(balancer)].scalar("SELECT array_agg(n) FROM written") == [2]
 
