@@ -64,7 +64,7 @@ void StallWatch::advance() {
     if (!std::exchange(is_due_, false)) {
         return;
     }
-    // The transactions that have passed get the second half of switchover_drain_timeout to end.
+    // Nothing passes in the second half of switchover_drain_timeout, so that the hold can end.
     if (pools.hold().has(kHoldsToStop)
             ? !shared.allows_passes() || 2 * (now_ms - began_ms_) >= worker_.config().switchover_drain_timeout.count()
             : now_ms - began_ms_ >= kUpgradePassesMs) {

@@ -71,6 +71,21 @@ template <class Visit> void for_each_server_process(const SharedState &shared, i
     }
 }
 
+// Returns the SQL condition for the transactions that a hold waits for.
+std::string of_pgbalancers(const RunningOperation &op, int node) {
+    std::string pids = "0";
+    for_each_server_process(op.shared, node, [&](int32_t pid, const auto &) { pids += fmt::format(",{}", pid); });
+    return fmt::format("a.pid IN ({}) OR {}", pids, op.config.use_watchdog ? kFromPgbalancerHost : "false");
+}
+
+// Whether transactions are open, but none has lasted for switchover_drain_timeout yet.
+bool has_only_recent_transactions(RunningOperation &op, int node) {
+    const std::string open = of_pgbalancers(op, node);
+    const std::string old = fmt::format("({}) AND 1000 * (extract(epoch FROM clock_timestamp()) - {}) >= {}", open,
+                                        kTransactionStart, op.config.switchover_drain_timeout.count());
+    return query_transactions(op, node, old).empty() && !query_transactions(op, node, open).empty();
+}
+
 } // namespace
 
 Transactions replay_blockers(RunningOperation &op, int standby) {
@@ -115,12 +130,7 @@ std::string terminated_remark(size_t count) {
     return count == 0 ? "" : fmt::format("; {} {} ended", count, count == 1 ? "transaction was" : "transactions were");
 }
 
-Transactions TransactionDrain::query_open() const {
-    std::string pids = "0";
-    for_each_server_process(op_.shared, node_, [&](int32_t pid, const auto &) { pids += fmt::format(",{}", pid); });
-    return query_transactions(
-        op_, node_, fmt::format("a.pid IN ({}) OR {}", pids, op_.config.use_watchdog ? kFromPgbalancerHost : "false"));
-}
+Transactions TransactionDrain::query_open() const { return query_transactions(op_, node_, of_pgbalancers(op_, node_)); }
 
 Error TransactionDrain::timeout_error(const Transactions &remaining) const {
     return make_error("transactions on {} did not end within switchover_drain_timeout{}", op_.name(node_),
@@ -166,6 +176,11 @@ Status TransactionDrain::await_rest(const AwaitIdle &await_idle) {
         }
     }
     bool is_idle = await_idle(time);
+    // Work may pass the hold in the first half of that time (child/worker/stall_policy.h). It gets the whole timeout
+    // too.
+    if (!is_idle && has_only_recent_transactions(op_, node_)) {
+        is_idle = await_idle(op_.config.switchover_drain_timeout / 2);
+    }
     if (!is_idle && terminates_) {
         terminated_ += terminate_transactions(op_, node_, query_open());
         is_idle = await_idle(kTerminateTime);

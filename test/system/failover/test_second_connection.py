@@ -65,6 +65,23 @@ def test_a_restart_of_the_primary_succeeds(moving, start):
     check_orders(moving, balancer, requests)
 
 
+def test_a_statement_that_has_passed_the_hold_gets_the_whole_timeout(start):
+    balancer = start(switchover_drain_timeout="4s", log_min_messages="info")
+    with connected(balancer) as old, connected(balancer) as pausing, connected(balancer, timeout=60) as slow:
+        old.rows(f"BEGIN; {ORDER}")
+        await_condition(lambda: balancer.command("ctl", "promote", "1").returncode == 0, 20, "the switchover begins")
+        await_condition(lambda: "waiting for old transactions" in balancer.log_text())
+        pausing.rows(f"BEGIN; {ORDER}")
+        old.rows("COMMIT")
+        await_condition(lambda: "waiting for transactions to end" in balancer.log_text())
+        pausing.rows("SELECT pg_sleep(1)")
+        slow.send(frontend.query(f"{AUDIT}; SELECT pg_sleep(3.2)"))
+        assert slow.is_silent(0.4)
+        pausing.rows("COMMIT")
+        assert not [message for message in slow.receive_ready() if message.kind == b"E"]
+    assert await_outcome(balancer, "switchover").startswith("succeeded")
+
+
 def test_nothing_passes_a_pause(start):
     balancer = start(admin_users="postgres")
     with connected(balancer) as outer, connected(balancer) as inner, connected(balancer, "pgbouncer", "postgres") as console:
