@@ -69,9 +69,8 @@ check-simulation: $(filter $(BUILD)/test/simulation/%,$(UNIT_TESTS))
 	$(if $(WATCHDOG),SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $(filter %/watchdog/all,$^) simulation_test)
 	$(if $(WATCHDOG),SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $(filter %/cluster/all,$^))
 
-# A test that fails runs once more, because a busy machine can miss a deadline. test/system/areas.py names the exceptions.
 check-system: $(PROGRAMS)
-	$(pytest) test/system -m "not long" -n $(PYTEST_JOBS) --dist loadfile --reruns 1 $(PYTEST_ARGS)
+	$(pytest) test/system -m "not long" -n $(PYTEST_JOBS) --dist loadfile $(PYTEST_ARGS)
 # Tests that measure time run alone. Exit code 5 means that PYTEST_ARGS has selected no test of that kind.
 check-system-long: $(PROGRAMS)
 	$(pytest) test/system -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS) || test $$? = 5

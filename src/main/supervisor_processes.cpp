@@ -42,6 +42,11 @@ std::string describe_end(int status) {
     return fmt::format("ended with exit code {}", WEXITSTATUS(status));
 }
 
+bool has_crashed(int status) {
+    constexpr int kCrashes[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+    return WIFSIGNALED(status) && std::ranges::count(kCrashes, WTERMSIG(status)) != 0;
+}
+
 void keep(ChildSpec &spec, const std::vector<int> &descriptors) {
     std::ranges::copy_if(descriptors, std::back_inserter(spec.keep), [](int descriptor) { return descriptor >= 0; });
 }
@@ -118,6 +123,9 @@ void Supervisor::spawn(ChildRecord &child) {
 }
 
 void Supervisor::reap(pid_t pid, int wait_status) {
+    if (has_crashed(wait_status) && children_.find(pid) == nullptr) {
+        log_at(LogLevel::error, "process {} {}", pid, describe_end(wait_status));
+    }
     if (operations_.reap(pid, wait_status)) {
         // The operation may have changed the servers, so have health check them all now.
         for (int node = 0; node < nodes_.size(); node++) {

@@ -29,7 +29,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from postgres import source, suites  # noqa: E402
-from support import encryption  # noqa: E402
+from support import crashes, encryption  # noqa: E402
 from support.balancer import PgBalancer  # noqa: E402
 from support.paths import BUILD  # noqa: E402
 from support.postgres import HOST, PostgresCluster  # noqa: E402
@@ -230,7 +230,9 @@ def main() -> int:
         # An archive may be without them for days, after a security release; the other checks go on.
         return 0 if options.quick else 1
     good = _run_through_existing(runner, options) if options.through else _compare(runner, options)
-    return 0 if good else 1
+    for crash in (crashed := crashes.found()):
+        print(f"FAILED, a process of pgbalancer has crashed: {crash}", file=sys.stderr)
+    return 0 if good and not crashed else 1
 
 
 if __name__ == "__main__":

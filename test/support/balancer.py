@@ -12,12 +12,12 @@ from pathlib import Path
 
 import psycopg
 
-from . import encryption, processes
+from . import crashes, encryption, processes
 from .paths import pgbalancer_binary
 from .ports import free_port
 from .postgres import HOST, USERS, PostgresCluster
 from .tempdirs import SessionDirectory
-from .waiting import ConditionNotMet, await_condition
+from .waiting import PATIENCE, ConditionNotMet, await_condition
 
 DIRECT = os.environ.get("PGBALANCER_TEST_TARGET") == "direct"
 # Of every pgbalancer that does not say otherwise, as in "ssl_ktls=on lazy_begin=off"
@@ -45,7 +45,7 @@ class _Target:
 
     def connect(self, **overrides) -> psycopg.Connection:
         """A psycopg connection in autocommit mode."""
-        return psycopg.connect(**{"autocommit": True, "connect_timeout": 10} | self.parameters(**overrides))
+        return psycopg.connect(**{"autocommit": True, "connect_timeout": round(10 * PATIENCE)} | self.parameters(**overrides))
 
     def query(self, sql: str, params=None, **overrides) -> list[tuple]:
         with self.connect(**overrides) as connection:
@@ -127,6 +127,7 @@ class PgBalancer(_Target):
         self.settings |= encryption.of_balancer() | settings
         self.encrypted = encryption.insisted_on and self.settings["ssl"] == "require"
         self.write_conf()
+        crashes.watch(self.directory)
         if start:
             self.start()
 
@@ -158,6 +159,7 @@ class PgBalancer(_Target):
                 env=self._environment,
                 cwd=self.directory,
             )
+        crashes.watch(self.directory, self._process)
 
     def start(self, deadline: float = 15) -> None:
         """Starts it and waits until a client can log in and query."""
@@ -191,7 +193,6 @@ class PgBalancer(_Target):
         family = [process.pid, *processes.children(process.pid)]
         code = processes.stop(process, signum, timeout)
         await_condition(lambda: not any(processes.is_alive(pid) for pid in family), 10, "no orphan of pgbalancer")
-        assert not (failed := [line for line in self.log_text().splitlines() if ": assertion failed: " in line]), failed
         return code
 
     def kill(self) -> None:
@@ -205,7 +206,7 @@ class PgBalancer(_Target):
 
     def wait(self, timeout: float = 10) -> int:
         """Waits for a process that ends by itself; its exit code."""
-        code = self._process.wait(timeout)
+        code = self._process.wait(timeout * PATIENCE)
         self._process = None
         return code
 
@@ -218,7 +219,7 @@ class PgBalancer(_Target):
     def command(self, *arguments: str) -> subprocess.CompletedProcess:
         """Runs `pgbalancer -f conf ARGUMENTS` (check, status, reload, stop …) to its end."""
         argv = [self.program, "-f", self.conf_path, *arguments]
-        return subprocess.run([str(a) for a in argv], capture_output=True, text=True, timeout=30, env=self._environment)
+        return subprocess.run([str(a) for a in argv], capture_output=True, text=True, timeout=30 * PATIENCE, env=self._environment)
 
     @property
     def pid(self) -> int:

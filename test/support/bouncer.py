@@ -9,7 +9,7 @@ from typing import Any
 
 import psycopg
 
-from . import processes
+from . import crashes, processes
 from .balancer import _Target
 from .paths import pgbalancer_binary
 from .ports import free_port
@@ -131,6 +131,8 @@ class Bouncer(_Target):
         assert not self.running
         with open(self._log_path, "wb") as log:
             self.process = self.spawn(*self.arguments, stdout=log, stderr=log, **how)
+        if not self.oracle:
+            crashes.watch(self.directory, self.process)
 
     def start(self, **how: Any) -> None:
         """Starts the process, and waits for the line on standard error that says it serves."""
@@ -142,7 +144,6 @@ class Bouncer(_Target):
     def stop(self) -> None:
         if self.process is not None:
             processes.stop(self.process, signal.SIGTERM if self.oracle else signal.SIGQUIT)  # 1.18 exits at once on TERM
-            assert not (failed := [line for line in self.log_text().splitlines() if ": assertion failed: " in line]), failed
 
     def wait(self, timeout: float = 10) -> int:
         """Waits for a process that ends by itself; its exit code."""

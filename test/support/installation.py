@@ -7,6 +7,7 @@ from typing import Any
 
 import psycopg
 
+from . import crashes
 from .guarded_cluster import SUPERUSER_PASSWORD
 from .paths import pgbalancer_binary
 from .ports import free_port
@@ -22,6 +23,7 @@ class Installation:
         # As somebody who has other things at the usual ports.
         self.by_hand = f"port = {self.port}  # mine\nrest_api_port = {free_port()}\nunix_socket_directories = ''\n"
         self.conf.write_text(self.by_hand)
+        crashes.watch(directory)
 
     def run(
         self, *arguments: str | Path, password: str | None = SUPERUSER_PASSWORD, **environment: str

@@ -21,7 +21,7 @@ from . import encryption, processes
 from .paths import postgres_major, postgres_program
 from .ports import free_port
 from .tempdirs import SessionDirectory
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 HOST = "127.0.0.1"
 
@@ -208,7 +208,7 @@ class PostgresServer:
 
     def connect(self, **overrides) -> psycopg.Connection:
         """A direct psycopg connection in autocommit mode."""
-        return psycopg.connect(**{"autocommit": True, "connect_timeout": 10} | self.parameters(**overrides))
+        return psycopg.connect(**{"autocommit": True, "connect_timeout": round(10 * PATIENCE)} | self.parameters(**overrides))
 
     def query(self, sql: str, params=None, **overrides) -> list[tuple]:
         """Runs one statement in a session of its own, directly; the rows, if any.

@@ -10,6 +10,8 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from .waiting import PATIENCE
+
 _PR_SET_PDEATHSIG = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -170,7 +172,7 @@ def stop(process: subprocess.Popen, signum: int = signal.SIGTERM, timeout: float
     if process.poll() is None:
         process.send_signal(signum)
         try:
-            process.wait(timeout)
+            process.wait(timeout * PATIENCE)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()

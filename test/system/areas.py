@@ -1,4 +1,4 @@
-"""The areas of the system tests, the tests that `make check` runs of each, and the tests that get no second try.
+"""The areas of the system tests, and the tests that `make check` runs of each.
 
 A file is named without `test_` and `.py`, and a single test as FILE::NAME without `test_`. Names may have shell wildcards.
 """
@@ -27,23 +27,6 @@ QUICK = """
     rest_read::health* rest_read::statements* rest_strangers rest_openapi::403_by_role
     bctl::all_that_shows* bctl_local::only_the_private*
     init::one_command* checked_files supervisor::daemon_serves* supervisor::a_broken_configuration*
-"""
-
-# These tests look for lost data, stale reads, state that reaches another client, or access without the right to it.
-# Such a fault is often a race, and a second try would hide it.
-NO_SECOND_TRY = """
-    failover* switchover recovery auto_recovery cluster_seeded diverged_standby accepted_history differing_nodes living_primary
-    *::*commit*lost* operation_holds peers_failover watchdog_failover watchdog_interrupted watchdog_partitions worker_kill
-    read_your_writes table_freshness* ticket strict_* routed_drivers many_servers busy_application soak *::*stale*
-    catalog_locks function_state* state_sharing state_lending local_settings opaque pinning differential
-    auth* login_matrix pool_hba ldap pam directory_logins known_vulnerabilities masking revoked_rights server_users server_certificates
-    pgbouncer_logins rest_security rest_strangers rest_owner rest_patroni_access
-    peers_via_database::*learns_no_key* peers_via_database::*leaves_no_state*
-    listeners_seeded job_queues schema_change_schedules answers_as_direct::no_notification_is_lost* moving_names::a_former_primary*
-    moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
-    top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
-    replication_connection::roles_without* settings::*role* rest_sql::*leak* waits* conditions::*restored_from_a_backup*
-    online_upgrade_* second_connection ordinary_year lost_commits unasked_sequences::no_call* leftover_settings::an_unset*
 """
 
 

@@ -7,12 +7,11 @@ beside it.
 import contextlib
 import functools
 import itertools
-import os
 
 import pytest
 
 import areas
-from support import comparison, encryption
+from support import comparison, crashes, encryption
 from support.authority import Authority
 from support.balancer import DIRECT, Direct, PgBalancer
 from support.bouncer import ORACLE, Bouncer
@@ -31,7 +30,7 @@ from support.peers import Peers
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.tempdirs import SessionDirectory
-from support.waiting import await_condition
+from support.waiting import PATIENCE, await_condition
 
 _database_number = itertools.count(1)
 
@@ -43,7 +42,7 @@ SLOWEST = ("test_interrupted_waits",
 
 
 def pytest_addoption(parser):
-    parser.addoption("--area", choices=list(areas.AREAS), help="run the tests of one area")
+    parser.addoption("--area", action="append", choices=list(areas.AREAS), help="run the tests of this area; can be repeated")
     parser.addoption("--quick", action="store_true", help="run the tests that `make check` runs")
 
 
@@ -51,7 +50,7 @@ def pytest_ignore_collect(collection_path, config):
     file = collection_path.stem
     if not collection_path.match("test_*.py"):
         return None
-    other_area = config.getoption("area") not in (None, collection_path.parent.name)
+    other_area = collection_path.parent.name not in (config.getoption("area") or areas.AREAS)
     return other_area or (config.getoption("quick") and not areas.is_named(areas.QUICK, file)) or None
 
 
@@ -64,8 +63,8 @@ def pytest_collection_modifyitems(config, items):
     if config.getoption("quick"):
         items[:] = [item for item in items if areas.is_named(areas.QUICK, item.path.stem, item.name)]
     for item in items:
-        if areas.is_named(areas.NO_SECOND_TRY, item.path.stem, item.name):
-            item.add_marker(pytest.mark.flaky(reruns=0))
+        own = item.get_closest_marker("timeout")
+        item.add_marker(pytest.mark.timeout((own.args[0] if own else float(config.getini("timeout"))) * PATIENCE), append=False)
         if (since := item.get_closest_marker("since_postgres")) and postgres_major() < since.args[0]:
             item.add_marker(pytest.mark.skip(reason=f"needs PostgreSQL {since.args[0]}"))
     items.sort(key=lambda item: not item.path.stem.startswith(SLOWEST))
@@ -80,20 +79,20 @@ def pytest_collection_modifyitems(config, items):
                 item.add_marker(pytest.mark.skip(reason=plain.args[0]))
 
 
-def pytest_terminal_summary(terminalreporter):
-    """A test that passes only when run again is a defect too: say why it failed."""
-    for report in terminalreporter.getreports("rerun"):
-        terminalreporter.write_sep("_", f"{report.nodeid}, first time")
-        terminalreporter.write_line(report.longreprtext)
-        terminalreporter.write_line(report.capstdout[-10000:])
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item, call):
+    """A test fails if one of pgbalancer's processes has crashed, unless it is marked `crashes`."""
+    report = (yield).get_result()
+    if call.when == "teardown" and (crashed := crashes.found()) and not item.get_closest_marker("crashes"):
+        report.longrepr = "\n".join(["a process of pgbalancer has crashed:", *crashed, report.longreprtext])
+        report.outcome = "failed"
 
 
 @pytest.fixture(scope="session")
-def session_directory():
+def session_directory(pytestconfig):
     directory = SessionDirectory()
-    yield directory
-    if os.environ.get("KEEP_TEST_FILES") is None:
-        directory.remove()
+    pytestconfig.add_cleanup(directory.remove)  # after the last test's logs were searched for crashes
+    return directory
 
 
 @pytest.fixture(scope="session")

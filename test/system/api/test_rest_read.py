@@ -104,6 +104,7 @@ def test_a_killed_worker_is_replaced_in_the_answer(make_balancer):
     assert any(event["type"] == "worker_died" and str(victim) in event["reason"] for event in history)
 
 
+@pytest.mark.crashes
 def test_a_crash_of_the_api_disturbs_no_session(make_balancer, dbname):
     balancer = make_balancer()
     rest = RestClient(balancer.rest_port)

@@ -731,19 +731,12 @@ class Stage:
         self.reading_worker, self.writing_worker = sessions.workers()
         self.stack = contextlib.ExitStack()
         self.databases = {}
-        self.played = set()
-
-    def dbname_for(self, case):
-        """A case changes its tables, so its second try gets a new database."""
-        again = case.name in self.played
-        self.played.add(case.name)
-        return case.expand("@again") if again else case.database
 
     def database(self, name):
         """Sessions for all its cases: on the primary, on the standby, and a reader on each worker."""
         if name not in self.databases:
             self.cluster.primary.query(f"CREATE DATABASE {name} OWNER app")
-            schemas = [table("resting"), *(case.schema() for case in self.cases if name in (case.database, case.expand("@again")))]
+            schemas = [table("resting"), *(case.schema() for case in self.cases if name == case.database)]
             with connected(self.cluster.primary, name, "postgres") as owner:
                 owner.rows("SET ROLE app")
                 for schema in schemas:
@@ -760,7 +753,7 @@ class Scene:
 
     def __init__(self, stage, case, stack):
         self.stage, self.case, self.stack, self.cluster = stage, case, stack, stage.cluster
-        self.dbname = stage.dbname_for(case)
+        self.dbname = case.database
         self.primary, self.standby, self.reader, self.neighbour = stage.database(self.dbname)
         if case.writer == SUPERUSER_ELSEWHERE:
             stage.database("elsewhere")
@@ -821,7 +814,6 @@ def test_a_change_is_read(stage, case):
     steps = case.change if isinstance(case.change, list) else [case.change]
     with contextlib.ExitStack() as stack:
         scene = Scene(stage, case, stack)
-        sql = sql.replace(f" {case.database}.", f" {scene.dbname}.")  # a second try has another database
         for number, each in enumerate(steps, 1):
             scene.catch_up()
             if number == len(steps):

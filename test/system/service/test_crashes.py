@@ -1,0 +1,42 @@
+"""A crash of any of pgbalancer's processes is logged, so that the tests and an operator notice it."""
+
+import os
+import signal
+
+import pytest
+
+from support import crashes
+from support.upgrades import install, relay_pids, upgrade
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+
+def test_a_crashed_worker_is_found_and_a_killed_one_is_not(make_balancer):
+    balancer = make_balancer()
+    killed, crashed = balancer.worker_pids()
+    os.kill(killed, signal.SIGKILL)
+    await_condition(lambda: "was killed by signal 9" in balancer.log_text())
+    assert crashes.found() == []
+    os.kill(crashed, signal.SIGABRT)
+    (line,) = await_condition(crashes.found)
+    assert f"(PID {crashed}) was killed by signal 6" in line
+
+
+def test_a_crashed_supervisor_is_found(make_balancer):
+    balancer = make_balancer()
+    balancer.signal(signal.SIGABRT)
+    balancer.wait()
+    assert crashes.found() == ["the supervisor was killed by signal 6"]
+
+
+def test_the_crash_of_a_relay_is_logged(make_balancer, session_directory, authority, dbname):
+    certificate, key = authority.sign("pgbalancer")
+    program = install(session_directory.make("bin") / "pgbalancer")
+    balancer = make_balancer(program=program, num_init_children=1, ssl="on", ssl_cert=certificate, ssl_key=key)
+    with balancer.connect(dbname=dbname, sslmode="require"):
+        upgrade(balancer)
+        (relay,) = relay_pids(balancer)
+        os.kill(relay, signal.SIGABRT)
+        (line,) = await_condition(crashes.found)
+        assert f"process {relay} was killed by signal 6" in line
