@@ -1,11 +1,13 @@
 #include "child/worker/handover.h"
 
 #include "child/session/serving_worker.h"
+#include "common/assertion.h"
 #include "common/network.h"
 
 #include <algorithm>
 #include <cerrno>
 #include <climits>
+#include <cstdlib>
 #include <functional>
 #include <map>
 #include <set>
@@ -44,6 +46,18 @@ uint32_t smallest_pool_size(const Config &config) {
     std::ranges::for_each(config.databases, consider);
     std::ranges::for_each(config.users, consider);
     return limits.lowest();
+}
+
+// For tests, in builds with assertions: every session that may move does so after each transaction.
+bool always_hands_over() { return kHasAssertions && getenv("PGBALANCER_ALWAYS_HAND_OVER") != nullptr; }
+
+HandoverPlan plan_all_to_next(std::span<const Workload> workers, int own) {
+    for (size_t step = 1; step < workers.size(); step++) {
+        if (const size_t next = (static_cast<size_t>(own) + step) % workers.size(); workers[next].serves) {
+            return {.to = static_cast<int>(next), .clients = ~0U, .relief = false};
+        }
+    }
+    return {};
 }
 
 } // namespace
@@ -172,17 +186,8 @@ void Handover::plan_moves() {
                            .relieved = read(worker.workload.relieved) != 0});
     }
     accepting_ = pgbalancer::should_accept(workers, worker_.index());
-#ifdef PGBALANCER_ALWAYS_HAND_OVER // for tests: every session that may move does so after each transaction
-    for (int i = worker_.index() + 1; i < worker_.index() + shared.worker_count(); i++) {
-        const int next = i % shared.worker_count();
-        if (workers[static_cast<size_t>(next)].serves) {
-            adopt_plan({.to = next, .clients = ~0U, .relief = false});
-            break;
-        }
-    }
-#else
-    adopt_plan(plan_handover(workers, worker_.index()));
-#endif
+    adopt_plan(always_hands_over() ? plan_all_to_next(workers, worker_.index())
+                                   : plan_handover(workers, worker_.index()));
     if (wanted()) {
         accounts_.select_worker(plan_.to);
     }
