@@ -18,14 +18,13 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check        install what is needed; run the unit tests, the linters on changed files, and some system tests of each area
 ## make check-area AREA=NAME   run all system tests of one area; test/system/README.md lists the areas
 ## make check-failed run the system tests that failed last time
-## make check-world  run all linters and tests, with an optimized build
-## make check-long   run the tests that take too long for make check-world
+## make check-world  run all tests except the long ones, with an optimized build
+## make check-long   run the other tests, in stages; STAGES="NAME ..." selects some, and FROM_STAGE=NAME goes on from one
 ## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
 ##
 ## make deps         install the packages for building and testing (Debian, Ubuntu)
 ## make check-unit check-system check-postgres     run one kind of tests
-## make check-versions PG_BINDIRS="DIR ..."    test failover, switchover, recovery and schema changes with these PostgreSQL versions
-## make check-newer NEWER_VERSIONS="18 19"     test with PostgreSQL from Debian unstable or experimental; needs root and Debian
+## make check-version PG=18   fetch that PostgreSQL and run the system tests with it; needs root and Debian
 ## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
 ## make check-deb            install, upgrade and remove the Debian package in a chroot; needs root and Debian
 ## make check-kernel-tls      test kernel TLS on a user-mode Linux kernel; needs root and Debian
@@ -47,7 +46,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 BUILD ?= build
 
 # These goals work before anything is installed. Every other goal includes config.mk, and so runs configure.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-world check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.
@@ -64,6 +63,8 @@ huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 ifeq ($(BUILD) $(PACKAGE_TARNAME),build/quick pgbalancer)
 CXX := $(if $(CLANGXX),$(huge_pages) $(CLANGXX),$(CXX))
 endif
+# make check-world and make check-long build with optimization, and with the assertions that an optimized build otherwise lacks.
+is_world := $(filter build/world,$(BUILD))
 
 # V=1 shows whole commands.
 ifeq ($(V),1)
@@ -132,6 +133,6 @@ help:
 	@sed -n 's/^## //p' $(firstword $(MAKEFILE_LIST))
 
 clean:
-	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
+	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/world build/long build/durations build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
 distclean: demo-stop
 	rm -rf build

@@ -11,7 +11,7 @@ SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
 # A unit is so small that it compiles in 20 seconds, with or without optimization. Builds that are made once take a whole folder: that is
 # faster in all, and with --enable-optimizations it lets g++ inline calls between the files of src/child.
-unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,64))
+unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS)$(is_world),0,64))
 units = $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(1) $(2) $(filter-out $(MAINS),$(SOURCES))))
 UNITS := $(call units,$(BUILD)/units,$(unit_kilobytes))
 # The dashboard and the other static files of the REST API are compiled into the program.
@@ -24,7 +24,8 @@ FUZZERS := $(patsubst test/fuzz/%.cpp,$(BUILD)/test/fuzz/%,$(call present,test/f
 
 # SANITIZE is the value for -fsanitize. A fuzzer's main() is added only at link time.
 SANITIZE ?=
-sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=all -fno-omit-frame-pointer -DPGBALANCER_ASSERTIONS)
+sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=all -fno-omit-frame-pointer)
+assertions := $(if $(SANITIZE)$(is_world),-DPGBALANCER_ASSERTIONS)
 # Warnings differ between compiler releases, so they are errors only with the compilers of Debian 12.
 strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 # With a sanitizer, g++ wrongly warns of uninitialized variables. The plain build shows the real warnings.
@@ -32,7 +33,7 @@ warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
 # Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
 source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS)
-compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags)
+compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags) $(assertions)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
 dependency_flags = -MMD -MP
 

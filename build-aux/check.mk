@@ -7,6 +7,8 @@ PYTEST_ARGS ?=
 quoted_pytest_args = $(subst ','\'',$(PYTEST_ARGS))
 # The number of pytest processes: two for each core, because the tests mostly wait.
 PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
+# The areas of the system tests to run, such as AREA="failover state". The default is all.
+AREA ?=
 
 # --- Checks of the source ---
 
@@ -50,7 +52,8 @@ check-generated: $(BUILD)/bin/pgbalancer
 
 # Python's caches go to build/, not into the source tree. Python then ignores the installed caches, so it must be allowed to write.
 python_caches = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache PYTHONDONTWRITEBYTECODE=
-pytest = $(python_caches) PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer /usr/bin/python3 -m pytest
+pytest = $(python_caches) PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer /usr/bin/python3 -m pytest \
+	--junitxml=$(CURDIR)/build/durations/$$(date +%Y%m%dT%H%M%S).xml $(AREA:%=--area=%)
 python = $(python_caches) /usr/bin/python3
 
 .PHONY: unit-tests fuzzers check-unit check-simulation check-system check-system-long check-upgrade check-postgres fuzz asan ubsan bench
@@ -79,25 +82,18 @@ check-system-long: $(PROGRAMS)
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/watchdog/test_upgrade.py $(PYTEST_ARGS)
 
-# Schema changes and the operations on servers, with other versions of PostgreSQL than the newest.
-PG_BINDIRS ?= $(wildcard /usr/lib/postgresql/*/bin)
-.PHONY: check-versions
-check-versions: $(PROGRAMS)
-	for bin in $(PG_BINDIRS); do PG_BINDIR=$$bin PATH=$$bin:$$PATH $(pytest) -m "not long" -n $(PYTEST_JOBS) $(PYTEST_ARGS) \
-		$(addprefix test/system/*/test_,first_recovery.py conditions.py server_settings_in_operations.py schema_change_wait.py) || exit; done
-
-# With PostgreSQL versions that this machine lacks: the tests that need them, the operations on servers, and PostgreSQL's own suites.
-NEWER_VERSIONS ?= 18 19
-NEWER_DIRECTORY ?= /var/cache/pgbalancer-tests
-.PHONY: check-newer
-check-newer: $(PROGRAMS)
+# The system tests with the PostgreSQL version in PG. Without AREA, that version's own suites run too, if its source was fetched.
+VERSIONS_DIRECTORY ?= /var/cache/pgbalancer-tests
+fetched = $(VERSIONS_DIRECTORY)/$(PG)
+with_fetched = PG_BINDIR=$(fetched)/bin PATH=$(fetched)/bin:$$PATH
+.PHONY: check-version
+check-version: $(PROGRAMS)
+	@test -n "$(PG)" || { echo "name a version of PostgreSQL: make check-version PG=18"; exit 2; }
 	@scripts/install-dependencies tests patchelf debian-archive-keyring
-	set -e; for major in $(NEWER_VERSIONS); do root=$(NEWER_DIRECTORY)/$$major; scripts/fetch-postgres $$major $$root; \
-		export PG_BINDIR=$$root/usr/lib/postgresql/$$major/bin; export PATH=$$PG_BINDIR:$$PATH; \
-		$(pytest) test/system -m since_postgres -n $(PYTEST_JOBS) $(PYTEST_ARGS); \
-		$(MAKE) check-versions PG_BINDIRS=$$PG_BINDIR; \
-		test -d $$root/source || { echo "NOT RUN: the suites of PostgreSQL $$major, whose source the archive lacks"; continue; }; \
-		PG_SOURCE=$$root/source CC=$$root/cc $(python) test/postgres/run.py $(POSTGRES_ARGS); done
+	scripts/fetch-postgres $(PG) $(fetched)
+	$(with_fetched) $(MAKE) check-system
+	@test -n "$(AREA)" || if test -d $(fetched)/source; then $(with_fetched) PG_SOURCE=$(fetched)/source CC=$(fetched)/cc $(MAKE) check-postgres; \
+	else echo "NOT RUN: the suites of PostgreSQL $(PG), whose source Debian's archive lacks"; fi
 
 # The chroot builds in build/debian13/build, separately from this machine's build.
 .PHONY: check-debian13
@@ -134,7 +130,7 @@ check-kernel-tls:
 
 # PostgreSQL's own suites, through pgbalancer and directly.
 check-postgres: $(PROGRAMS)
-	$(python) test/postgres/run.py $(POSTGRES_ARGS)
+	PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer $(python) test/postgres/run.py $(POSTGRES_ARGS)
 
 # A sanitizer's reports go to files, because the supervisor would only see that a worker has died. UBSan runs together with ASan:
 # alone, it reads its options too late, after the process title has overwritten the environment.
@@ -146,11 +142,12 @@ asan ubsan:
 	+@$(submake) BUILD=build/$@ SANITIZE=$(SANITIZER) all unit-tests
 	@rm -f build/$@/report.*
 	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:quarantine_size_mb=8 UBSAN_OPTIONS=print_stacktrace=1 \
+	PGBALANCER_TEST_PATIENCE=$${PGBALANCER_TEST_PATIENCE:-4} \
 	$(MAKE) BUILD=build/$@ SANITIZE=$(SANITIZER) check-unit check-system; status=$$?; \
 	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
 	if ls build/$@/report.* >/dev/null 2>&1; then tail -vn+1 build/$@/report.*; exit 1; fi; exit $$status
 
-# Optimized code tries twice as many inputs, but takes three times as long to build. make check-world therefore uses -O0.
+# Optimized code tries twice as many inputs, but takes three times as long to build as with -O0.
 FUZZ_OPTIMISATION ?= -O1
 # "address,undefined" also finds integer overflows, at half the speed.
 FUZZ_SANITIZERS ?= address
@@ -187,31 +184,48 @@ check: deps
 	+$(call timed,some system tests of each area,$(quickly) check-system PYTEST_ARGS='--quick $(quoted_pytest_args)')
 	@cat build/quick/unit-tests.summary
 check-area: deps
-	+@$(quickly) check-system PYTEST_ARGS='--area=$(AREA) $(quoted_pytest_args)'
+	@test -n "$(AREA)" || { echo "name an area: make check-area AREA=routing"; exit 2; }
+	+@$(quickly) check-system
 check-failed: deps
 	+@$(quickly) check-system PYTEST_JOBS=0 PYTEST_ARGS='-m "" --last-failed --last-failed-no-failures=none $(quoted_pytest_args)'
 
+# The linters are left to .ci/run, and fuzzing to check-long.
+thoroughly = $(submake) BUILD=build/world
 check-world: deps
-	+$(call timed,build,$(submake) all unit-tests)
-	+$(call timed,unit tests,$(MAKE) check-unit && $(python) test/bench/figures_test.py)
-	+$(call timed,format; linters; layers; generated files; clang-tidy,$(submake) format-check check-layers check-generated tidy)
-	+$(call timed,fuzzing,FUZZ_SEED=1 $(MAKE) fuzz FUZZ_SECONDS=1 FUZZ_OPTIMISATION=-O0)
-	+$(call timed,a selection of PostgreSQL's own tests,$(MAKE) check-postgres POSTGRES_ARGS=--quick)
-	+$(call timed,system tests,$(MAKE) check-system)
-	@cat $(BUILD)/unit-tests.summary
+	+$(call timed,build,$(thoroughly) all unit-tests)
+	+$(call timed,unit tests,$(thoroughly) check-unit && $(python) test/bench/figures_test.py)
+	+$(call timed,a selection of PostgreSQL's own tests,$(thoroughly) check-postgres POSTGRES_ARGS=--quick)
+	+$(call timed,system tests,$(thoroughly) check-system)
+	@cat build/world/unit-tests.summary
 
+# --- make check-long and its stages ---
+
+areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.py)))))
+older_versions := pg13 pg14 pg16 pg17
+STAGES ?= simulation postgres pg18 $(older_versions) workers hand-over $(areas:%=long-%) deb image fuzz ubsan
 check-long: deps
-	+@$(submake) all unit-tests
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
 	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$$(pg_config --version | grep -oE "[0-9]+" | head -1)-pgq3
 	-@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
 	-@scripts/install-chart-tools
-	@$(MAKE) check-simulation
-	@$(MAKE) check-system-long
-	@$(MAKE) check-deb
-	@$(MAKE) check-image
-	@$(MAKE) check-postgres
-	@$(MAKE) check-newer
-	@$(MAKE) fuzz FUZZ_SECONDS=60
-	@$(MAKE) asan
-	@$(MAKE) ubsan
+	+@MAKE=$(MAKE) scripts/run-stages build/long "$(FROM_STAGE)" $(STAGES)
+
+stage-simulation stage-postgres:
+	+@$(thoroughly) $(@:stage-%=check-%)
+stage-pg18:
+	+@$(thoroughly) check-version PG=18
+$(older_versions:%=stage-%):
+	+@$(thoroughly) check-version PG=$(@:stage-pg%=%) AREA="failover routing state"
+stage-workers:
+	+@PGBALANCER_TEST_SETTINGS=num_init_children=8 $(thoroughly) check-system AREA="pools state"
+# test_handover.py checks when clients move, which this stage overrides.
+stage-hand-over:
+	+@PGBALANCER_ALWAYS_HAND_OVER=1 $(thoroughly) check-system AREA="pools state" PYTEST_ARGS='--ignore test/system/pools/test_handover.py $(quoted_pytest_args)'
+$(areas:%=stage-long-%):
+	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%)
+stage-deb stage-image:
+	+@$(MAKE) $(@:stage-%=check-%)
+stage-fuzz:
+	+@$(MAKE) fuzz FUZZ_SECONDS=60
+stage-ubsan:
+	+@$(MAKE) ubsan

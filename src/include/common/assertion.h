@@ -1,4 +1,4 @@
-// assertion.h: checks of invariants, in builds without optimization and in builds with a sanitizer.
+// assertion.h: checks of invariants, in builds without optimization, with a sanitizer, or for make check-world.
 //
 // Other builds do not evaluate the condition. An assertion is never about input, only about pgbalancer's own state.
 #pragma once

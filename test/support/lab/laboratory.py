@@ -8,7 +8,6 @@
         lab.judge(writers)
 """
 
-import os
 import shutil
 import signal
 from collections.abc import Mapping
@@ -234,6 +233,5 @@ class Laboratory:
             host.close()
         self.switch.namespace.close()
         processes.stop(self._keeper, signal.SIGKILL)
-        if os.environ.get("KEEP_TEST_FILES") is None:
-            for server in self.servers.values():
-                shutil.rmtree(server.directory, ignore_errors=True)
+        for server in self.servers.values():
+            shutil.rmtree(server.directory, ignore_errors=True)
