@@ -566,6 +566,15 @@ def test_functions_read_any_value_while_connections_suffice(make_balancer, clust
             assert [told(client, fe.query("SELECT current()")) for client in clients] == [str(row[0]) for row in drawn]
 
 
+# The restore pauses between its tries, and gives up after a second. A client that polls could miss that, so the server does.
+AWAIT_PAUSE_OF_RESTORE = """DO $$ BEGIN
+  WHILE NOT EXISTS (SELECT FROM pg_stat_activity
+                     WHERE datname = current_database() AND wait_event = 'PgSleep' AND pid <> pg_backend_pid()) LOOP
+    PERFORM pg_sleep(0.002), pg_stat_clear_snapshot();
+  END LOOP;
+END $$"""
+
+
 def test_values_are_restored_while_another_transaction_holds_the_sequence(one_server, cluster, tables):
     """The restore waits for that transaction, and does not disturb it."""
     cluster.primary.query(ASKERS.replace("lastval()", "currval('serials_id_seq')"), dbname=tables, user="app")
@@ -575,10 +584,7 @@ def test_values_are_restored_while_another_transaction_holds_the_sequence(one_se
         holder.query("BEGIN")
         holder.query("INSERT INTO serials (a) VALUES (3)")
         a.send(fe.query("SELECT mine()"))
-        sleeps = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event = 'PgSleep'"
-        await_condition(lambda: cluster.primary.scalar(sleeps, [tables]) == 1)
-        assert holder.value("SELECT nextval('serials_id_seq')") == "4"
-        holder.query("COMMIT")
+        assert told(holder, fe.query(f"{AWAIT_PAUSE_OF_RESTORE}; SELECT nextval('serials_id_seq'); COMMIT")) == "4"
         assert [m.values for m in a.receive_ready() if m.kind == b"D"] == [[b"1"]]
         holder.query("BEGIN")
         holder.query("INSERT INTO serials (a) VALUES (5)")
