@@ -37,7 +37,7 @@ def _read_startup(connection: socket.socket) -> tuple[socket.socket, bytes, dict
         if packet in (frontend.SSL_REQUEST, frontend.GSSENC_REQUEST):
             connection.sendall(b"N")
             continue
-        if packet[4:8] != b"\0\3\0\0":  # a cancel request
+        if packet[4:6] != b"\0\3":  # a cancel request
             return connection, packet, {}
         words = [word.decode() for word in packet[8:].split(b"\0")]
         return connection, packet, dict(zip(words[0::2], words[1::2]))

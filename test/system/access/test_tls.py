@@ -15,7 +15,7 @@ import pytest
 
 from support import encryption, frontend, processes
 from support.authority import Authority
-from support.paths import postgres_program
+from support.paths import postgres_major, postgres_program
 from support.raw_client import RawClient
 from support.encryption import anybody
 from support.tls_client import TlsClient, client_hello
@@ -55,7 +55,8 @@ def test_every_mode_of_libpq(encrypted, authority, dbname):
         with encrypted.connect(dbname=dbname, sslmode=mode, sslrootcert=authority.certificate) as connection:
             assert connection.execute("SELECT 1").fetchone() == (1,)
             assert connection.pgconn.ssl_in_use == (mode not in ("disable", "allow")), mode
-    assert psql(encrypted, dbname, "\\conninfo", sslmode="require").count("compression: off")
+    described = psql(encrypted, dbname, "\\conninfo", sslmode="require")
+    assert ("SSL Compression|false" if postgres_major() >= 18 else "compression: off") in described
     assert "SSL enabled (protocol=TLSv1.3, cipher=TLS_AES_256_GCM_SHA384, bits=256" in encrypted.log_text()
 
 
