@@ -18,6 +18,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check        install what is needed; run the unit tests, the linters on changed files, and some system tests of each area
 ## make check-area AREA=NAME   run all system tests of one area; test/system/README.md lists the areas
 ## make check-failed run the system tests that failed last time
+## make check-repeat TESTS=FILE   repeat system tests under load, until one fails; TIMES=20
 ## make check-world  run all tests except the long ones, with an optimized build
 ## make check-long   run the other tests, in stages; STAGES="NAME ..." selects some, and FROM_STAGE=NAME goes on from one
 ## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
@@ -46,7 +47,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 BUILD ?= build
 
 # These goals work before anything is installed. Every other goal includes config.mk, and so runs configure.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.

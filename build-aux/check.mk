@@ -169,7 +169,7 @@ bench:
 
 # --- make check and its longer forms ---
 
-.PHONY: deps check check-area check-failed check-world check-long
+.PHONY: deps check check-area check-failed check-repeat check-world check-long
 deps:
 	@scripts/install-dependencies all
 
@@ -188,6 +188,14 @@ check-area: deps
 	+@$(quickly) check-system
 check-failed: deps
 	+@$(quickly) check-system PYTEST_JOBS=0 PYTEST_ARGS='-m "" --last-failed --last-failed-no-failures=none $(quoted_pytest_args)'
+# Repeats the system tests in TESTS under load, to find the cause of a rare failure.
+TIMES ?= 20
+LOAD ?= $(PYTEST_JOBS)
+check-repeat: deps
+	@test -n '$(TESTS)' || { echo "name the tests: make check-repeat TESTS=test/system/state/test_settings.py"; exit 2; }
+	+@$(quickly) all
+	@scripts/repeat-tests $(TIMES) $(LOAD) env $(python_caches) PGBALANCER_BIN=$(CURDIR)/build/quick/bin/pgbalancer \
+		/usr/bin/python3 -m pytest -q -x -m "not long" $(TESTS) $(PYTEST_ARGS)
 
 # The linters are left to .ci/run, and fuzzing to check-long.
 thoroughly = $(submake) BUILD=build/world
