@@ -91,7 +91,7 @@ check-version: $(PROGRAMS)
 	@test -n "$(PG)" || { echo "name a version of PostgreSQL: make check-version PG=18"; exit 2; }
 	@scripts/install-dependencies tests patchelf debian-archive-keyring
 	scripts/fetch-postgres $(PG) $(fetched)
-	$(with_fetched) $(MAKE) check-system
+	$(with_fetched) $(MAKE) check-system PYTEST_ARGS='-m "not long or since_postgres" $(quoted_pytest_args)'
 	@test -n "$(AREA)" || if test -d $(fetched)/source; then $(with_fetched) PG_SOURCE=$(fetched)/source CC=$(fetched)/cc $(MAKE) check-postgres; \
 	else echo "NOT RUN: the suites of PostgreSQL $(PG), whose source Debian's archive lacks"; fi
 
@@ -210,7 +210,7 @@ check-world: deps
 
 areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.py)))))
 older_versions := pg13 pg14 pg16 pg17
-STAGES ?= simulation postgres pg18 $(older_versions) workers hand-over $(areas:%=long-%) deb image fuzz ubsan
+STAGES ?= simulation postgres pg18 $(older_versions) pg19 workers hand-over $(areas:%=long-%) deb image fuzz ubsan
 check-long: deps
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
 	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$$(pg_config --version | grep -oE "[0-9]+" | head -1)-pgq3
@@ -224,6 +224,9 @@ stage-pg18:
 	+@$(thoroughly) check-version PG=18
 $(older_versions:%=stage-%):
 	+@$(thoroughly) check-version PG=$(@:stage-pg%=%) AREA="failover routing state"
+stage-pg19:
+	+@$(thoroughly) check-version PG=19 \
+		PYTEST_ARGS='-k "since_postgres or first_recovery or test_conditions or settings_in_operations or schema_change_wait"'
 stage-workers:
 	+@PGBALANCER_TEST_SETTINGS=num_init_children=8 $(thoroughly) check-system AREA="pools state"
 # test_handover.py checks when clients move, which this stage overrides.
