@@ -53,7 +53,8 @@ constexpr char kManualHead[] = R"(# Configuration
 
 ## What most sites set
 
-`pgbalancer init` writes the servers, the logins and the failover's limits. Review these fifteen parameters first.
+`pgbalancer init` writes the servers, the logins and the failover's limits. Review the following parameters.
+All others are marked *advanced*.
 
 | parameter | sets |
 |---|---|
@@ -67,23 +68,27 @@ constexpr char kManualHead[] = R"(# Configuration
 | [`idle_transaction_timeout`](#idle_transaction_timeout) | When a forgotten transaction ends |
 | [`read_your_writes`](#read_your_writes) | How fresh reads are |
 | [`failover_require_lag_below`](#failover_require_lag_below) | What a failover may lose |
+| [`synchronous_mode`](#synchronous_mode) | Whether commits wait for a standby |
+| [`use_slots`](#use_slots) | Whether servers keep WAL for an absent standby |
 | [`ssl`](#ssl) | TLS for clients |
 | [`ssl_cert`](#ssl_cert) | Its certificate |
 | [`ssl_key`](#ssl_key) | Its key |
 | [`backend_sslmode`](#backend_sslmode) | TLS for servers |
+| [`rest_api_hostname`](#rest_api_hostname) | Where the dashboard and the metrics can be reached |
 | [`log_min_duration_statement`](#log_min_duration_statement) | Which statements are logged as slow |
 
 ## Using this reference
 
 `pgbalancer -f FILE check` validates the configuration file, and prints each problem with its line number. Unknown parameters are errors.
-`pgbalancer -f FILE reload`, or SIGHUP, rereads the file. If the file has errors, nothing changes.
+`bctl reload`, or SIGHUP, rereads the file. If the file has errors, nothing changes.
 
 The line below a parameter's name shows its type, default and labels. If no default is shown, the default is empty.
 If no type is shown, the parameter is a boolean (default `on` or `off`) or text.
 
 | label | meaning |
 |---|---|
-| restart | A change needs a restart. Without this label, a reload is enough. |
+| advanced | Most sites keep the default, or the value that `init` wrote. |
+| restart | A change needs a restart, or in most cases [`bctl upgrade --renew`](OPERATIONS.md#upgrading). Without this label, a reload is enough. |
 | guarded | The parameter names a program, file or server, holds a credential, or controls access. Changing it over HTTP needs `rest_api_auth = on` and the admin role. |
 
 ## Layers
@@ -233,17 +238,23 @@ std::string manual_default(const Parameter &parameter) {
     return default_text(parameter).empty() ? "" : fmt::format("default `{}`", default_as_written(parameter));
 }
 
+// A parameter is advanced unless it has a row in the manual's first table, "What most sites set".
+bool is_advanced(std::string_view name) {
+    return std::string_view(kManualHead).find(fmt::format("\n| [`{}`](", name)) == std::string_view::npos;
+}
+
 std::string manual_entry(const Parameter &parameter) {
+    const std::string name = fmt::format("{}{}", parameter.name, parameter.numbered() != Numbered::no ? "N" : "");
     const ChangeRule &change = parameter.change;
     std::string facts;
-    for (const std::string &fact :
-         std::initializer_list<std::string>{manual_type(parameter), manual_default(parameter),
-                                            change.reloadable ? "" : "restart", change.guarded ? "guarded" : ""}) {
+    for (const std::string &fact : std::initializer_list<std::string>{
+             is_advanced(name) ? "advanced" : "", manual_type(parameter), manual_default(parameter),
+             change.reloadable ? "" : "restart", change.guarded ? "guarded" : ""}) {
         facts += facts.empty() || fact.empty() ? fact : "; " + fact;
     }
     const std::string help = fmt::format("{}{}{}", parameter.help, parameter.note.empty() ? "" : " ", parameter.note);
-    return fmt::format("\n### `{}{}`\n\n{}{}", parameter.name, parameter.numbered() != Numbered::no ? "N" : "",
-                       facts.empty() ? "" : fmt::format("({})\n", facts), wrapped("", help));
+    return fmt::format("\n### `{}`\n\n{}{}", name, facts.empty() ? "" : fmt::format("({})\n", facts),
+                       wrapped("", help));
 }
 
 // Returns NAME if all there is to say about the parameter is "Overrides NAME for node N.", or the like. Else empty.
