@@ -24,11 +24,12 @@ constexpr const char *kResetList = "ALTER SYSTEM RESET synchronous_standby_names
 constexpr const char *kReloadList = "SELECT pg_catalog.pg_reload_conf()";
 
 // One row for each WAL sender, or one without a sender. After a syntax error or an unknown name, the server loads
-// nothing from its files. Fails on a standby.
+// nothing from its files. A removed setting that needs a restart is no such error. Fails on a standby.
 constexpr const char *kPrepareSample = R"sql(PREPARE pgbalancer_synchronous AS
 WITH files AS MATERIALIZED (
   SELECT (array_agg(setting ORDER BY seqno DESC) FILTER (WHERE lower(name) = 'synchronous_standby_names'))[1] AS list,
-    bool_or(name IS NULL OR error = 'unrecognized configuration parameter') AS broken FROM pg_file_settings),
+    bool_or(name IS NULL AND error NOT LIKE '%cannot be changed without restarting the server'
+      OR error = 'unrecognized configuration parameter') AS broken FROM pg_file_settings),
 activity AS MATERIALIZED (
   SELECT bool_or(wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')) AS is_current,
     bool_or(wait_event = 'SyncRep' AND wait_event_type = 'IPC') AS commits_wait,

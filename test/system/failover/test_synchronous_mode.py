@@ -309,6 +309,19 @@ def test_a_drain_of_the_only_standby_warns(moving, guard, tmp_path, has_typo):
     assert ("cannot release it" if has_typo else "no failover is possible") in done.out + done.err
 
 
+@two_servers
+def test_a_removed_setting_that_waits_for_a_restart_does_not_stop_the_mode(moving, guard):
+    """pg_file_settings shows an error for it, but the server still loads its files."""
+    moving.primary.query("ALTER SYSTEM SET max_files_per_process = 500")
+    moving.primary.restart()
+    moving.primary.query("ALTER SYSTEM RESET max_files_per_process")
+    assert moving.primary.query("SELECT 1 FROM pg_file_settings WHERE name IS NULL")
+    balancer = guard(synchronous_mode="on")
+    await_holders(balancer, 1)
+    moving.nodes[1].stop()
+    await_writes(balancer)
+
+
 def test_the_tags_and_the_count_choose_the_standbys(moving, guard):
     balancer = guard(synchronous_mode="on", backend_tags1="nofailover=true")
     await_holders(balancer, 2)
