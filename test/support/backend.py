@@ -86,7 +86,7 @@ class Message(NamedTuple):
     def parameter(self) -> tuple[str, str]:
         """Of ParameterStatus."""
         name, value = self.payload.split(b"\0")[:2]
-        return name.decode(), value.decode()
+        return name.decode(), value.decode(errors="surrogateescape")
 
     @property
     def columns(self) -> list[tuple[str, int, int]]:
