@@ -14,6 +14,7 @@ from pathlib import Path
 
 from . import processes
 from .paths import pgbalancer_binary
+from .waiting import PATIENCE
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[mK]")
 
@@ -57,7 +58,7 @@ class Bctl:
     def __call__(self, *arguments, stdin: str = "", timeout: float = 60) -> Done:
         """In a pipe."""
         done = subprocess.run(
-            self._argv(arguments), input=stdin, capture_output=True, text=True, timeout=timeout, env=self.environment
+            self._argv(arguments), input=stdin, capture_output=True, text=True, timeout=timeout * PATIENCE, env=self.environment
         )
         return Done(done.returncode, done.stdout, done.stderr)
 
@@ -76,7 +77,7 @@ class Bctl:
             )  # fmt: skip
         finally:
             os.close(theirs)
-        shown, answers, end = b"", list(answers), time.monotonic() + timeout
+        shown, answers, end = b"", list(answers), time.monotonic() + timeout * PATIENCE
         try:
             while True:
                 if not select.select([ours], [], [], max(0, end - time.monotonic()))[0]:
@@ -90,7 +91,7 @@ class Bctl:
                     os.write(ours, answers.pop(0)[1].encode())
         finally:
             os.close(ours)
-        return Done(process.wait(10), shown.decode())
+        return Done(process.wait(10 * PATIENCE), shown.decode())
 
     def start(self, *arguments) -> subprocess.Popen:
         """In a pipe, without waiting for its end."""

@@ -15,7 +15,7 @@ from .paths import pgbalancer_binary
 from .ports import free_port
 from .postgres import USERS, PostgresCluster
 from .tempdirs import SessionDirectory
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 ORACLE = Path("/usr/sbin/pgbouncer")
 _PASSWORDS = USERS | {"postgres": "postgres-secret"}
@@ -121,7 +121,7 @@ class Bouncer(_Target):
         """Runs the program to its end."""
         with self.spawn(*arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **how) as process:
             try:
-                output, errors = process.communicate(timeout=30)
+                output, errors = process.communicate(timeout=30 * PATIENCE)
             finally:
                 process.kill()
         return subprocess.CompletedProcess(process.args, process.returncode, output, errors)
@@ -146,7 +146,7 @@ class Bouncer(_Target):
 
     def wait(self, timeout: float = 10) -> int:
         """Waits for a process that ends by itself; its exit code."""
-        return self.process.wait(timeout)
+        return self.process.wait(timeout * PATIENCE)
 
     def signal(self, signum: int) -> None:
         self.process.send_signal(signum)

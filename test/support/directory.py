@@ -10,7 +10,7 @@ from . import processes
 from .ports import free_port
 from .postgres import HOST
 from .tempdirs import SessionDirectory
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 ROOT_DN = "dc=example,dc=net"
 ADMIN = f"cn=admin,{ROOT_DN}"
@@ -108,7 +108,7 @@ class SilentServer:
 
     def accept(self) -> socket.socket:
         """The next that has connected; it stays open."""
-        self._socket.settimeout(10)
+        self._socket.settimeout(10 * PATIENCE)
         self._clients.append(self._socket.accept()[0])
         return self._clients[-1]
 

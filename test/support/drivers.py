@@ -16,6 +16,7 @@ import psycopg
 from . import node
 from .authority import openssl
 from .paths import postgres_program
+from .waiting import PATIENCE
 
 _HERE = Path(__file__).resolve().parent
 _JDBC = Path("/usr/share/java/postgresql.jar")
@@ -52,7 +53,7 @@ def _psycopg(target: Any, login: Login) -> str:
 
 def _psql(target: Any, login: Login) -> str:
     argv = [postgres_program("psql"), "-X", "-w", "-d", login.conninfo(target), "-c", "SELECT 1"]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=60, env=os.environ | {"HOME": "/nonexistent"})
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=60 * PATIENCE, env=os.environ | {"HOME": "/nonexistent"})
     return "in" if done.returncode == 0 else _told(done.stderr)
 
 
@@ -89,7 +90,7 @@ def java_command(source: Path, *libraries: str) -> list[str]:
 
 def run_java(source: Path, *arguments: str, given: str = "") -> str:
     """Runs the program with pgjdbc; its output."""
-    done = subprocess.run([*java_command(source), *arguments], input=given, capture_output=True, text=True, timeout=100)
+    done = subprocess.run([*java_command(source), *arguments], input=given, capture_output=True, text=True, timeout=100 * PATIENCE)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

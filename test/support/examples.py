@@ -5,6 +5,8 @@ import subprocess
 import textwrap
 from typing import Any
 
+from .waiting import PATIENCE
+
 TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{3})?Z"
 
 
@@ -37,7 +39,7 @@ def translated(text: str, names: dict[str, str]) -> str:
 
 def run_shell(command: str, names: dict[str, str], **how: Any) -> subprocess.CompletedProcess:
     """Runs it with bash, as translated."""
-    return subprocess.run(["bash", "-c", translated(command, names)], capture_output=True, text=True, timeout=30, **how)
+    return subprocess.run(["bash", "-c", translated(command, names)], capture_output=True, text=True, timeout=30 * PATIENCE, **how)
 
 
 def code_blocks(page: str) -> dict[str, list[str]]:

@@ -1,5 +1,6 @@
 """A TCP proxy in front of a server. It holds back the answers to chosen requests, and breaks connections."""
 
+import select
 import socket
 import threading
 import time
@@ -10,6 +11,10 @@ from .postgres import HOST
 from .waiting import await_condition
 
 
+def is_writable(end: socket.socket) -> bool:
+    return bool(select.select([], [end], [], 0)[1])
+
+
 @dataclass(eq=False)
 class _Link:
     client: socket.socket
@@ -17,7 +22,8 @@ class _Link:
     is_spared: bool = False
     is_held: bool = False
     used_at: float = 0
-    sending_since: float | None = None  # to the client
+    is_sending_request: bool = False
+    is_sending_answer: bool = False
 
     def cut(self) -> None:
         for end in self.client, self.server:
@@ -56,10 +62,13 @@ class HoldingProxy:
     def release(self) -> None:
         self._released.set()
 
-    def is_stalled(self) -> bool:
-        """Whether a client has stopped reading."""
-        now = time.monotonic()
-        return any(now - (link.sending_since or now) > 0.1 for link in self._links)
+    def answering_sockets(self) -> list[socket.socket]:
+        """The sockets on which an answer is being sent to a client."""
+        return [link.client for link in self._links if link.is_sending_answer]
+
+    def is_server_full(self) -> bool:
+        """Whether a request is being sent to a server that takes no more."""
+        return any(link.is_sending_request and not is_writable(link.server) for link in self._links)
 
     def cut(self, only_held: bool = False) -> None:
         """Breaks the open connections. The awaited one comes last, so that a retry finds no other that is about to break."""
@@ -95,7 +104,9 @@ class HoldingProxy:
                         link.is_held, self._signs = True, ()
                     link.is_held |= self._lasting_sign != b"" and self._lasting_sign in data
                     link.used_at = time.monotonic()
+                    link.is_sending_request = True
                     server.sendall(data)
+                    link.is_sending_request = False
             with suppress(OSError):
                 server.shutdown(socket.SHUT_WR)
             answers.join()
@@ -108,7 +119,7 @@ class HoldingProxy:
                     self._released.wait()
                 if not data:
                     break
-                link.sending_since = time.monotonic()
+                link.is_sending_answer = True
                 link.client.sendall(data)
-                link.sending_since = None
+                link.is_sending_answer = False
         link.cut()

@@ -11,6 +11,7 @@ from .guarded_cluster import SUPERUSER_PASSWORD
 from .paths import pgbalancer_binary
 from .ports import free_port
 from .postgres import HOST, USERS
+from .waiting import PATIENCE
 
 
 class Installation:
@@ -30,7 +31,7 @@ class Installation:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PG")} | environment
         environment |= {"PGPASSWORD": password} if password else {}
         return subprocess.run(
-            [str(a) for a in argv], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, env=environment
+            [str(a) for a in argv], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60 * PATIENCE, env=environment
         )
 
     def init(self, *arguments: str, **options: Any) -> subprocess.CompletedProcess:
@@ -38,5 +39,5 @@ class Installation:
 
     def query(self, sql: str, **login: Any) -> list[tuple]:
         login = {"host": HOST, "port": self.port, "user": "app", "password": USERS["app"], "dbname": "shop"} | login
-        with psycopg.connect(**login, connect_timeout=10) as connection:
+        with psycopg.connect(**login, connect_timeout=round(10 * PATIENCE)) as connection:
             return connection.execute(sql).fetchall()

@@ -13,6 +13,7 @@ from . import frontend
 from .backend import Message
 from .fake_server import read_exactly, read_message
 from .postgres import HOST, PostgresServer
+from .waiting import PATIENCE
 
 _CANCEL_CODE = frontend.cancel_request(0, b"")[4:8]
 _VERSION_3_0 = struct.pack("!HH", 3, 0)
@@ -119,7 +120,7 @@ class NeonProxy(LoginProxy):
             self._log_in(client, name, packet)
 
     def _cancel(self, packet: bytes) -> None:
-        if packet[8:] in self._keys and self.passes_cancels.wait(60):
+        if packet[8:] in self._keys and self.passes_cancels.wait(60 * PATIENCE):
             name, key = self._keys[packet[8:]]
             with self._connect(name) as server:
                 server.sendall(packet[:8] + key)

@@ -12,7 +12,7 @@ from . import processes
 from .paths import ROOT, pgbalancer_binary
 from .postgres import PostgresCluster, PostgresServer
 from .rest_client import RestClient
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 ADMIN = {"cluster_admin_user": "postgres"}
 
@@ -149,7 +149,7 @@ def role_of(server: PostgresServer) -> str:
     try:
         recovers, receives = server.query(
             "SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')",
-            connect_timeout=2,
+            connect_timeout=round(2 * PATIENCE),
         )[0]
     except Exception:
         return "down"

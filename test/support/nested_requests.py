@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import psycopg
 
 from .balancer import PgBalancer
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 SCHEMA = "CREATE TABLE orders (n int); CREATE TABLE audit (n int); GRANT ALL ON orders, audit TO app"
 ORDER, AUDIT = "INSERT INTO orders VALUES (1)", "INSERT INTO audit VALUES (1)"
@@ -49,7 +49,7 @@ class NestedRequests:
     def __exit__(self, *_: object) -> None:
         self._stopping.set()
         for thread in self._threads:
-            thread.join(30)
+            thread.join(30 * PATIENCE)
         while not self._pool.empty():
             self._pool.get().close()
 

@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 from .paths import BUILD
+from .waiting import PATIENCE
 
 _DIRECTORY = BUILD / "node"
 _PACKAGES = {"pg": 8, "knex": 3}
@@ -29,7 +30,7 @@ def install(packages: dict) -> None:
         wanted = [f"{name}@{version}" for name, version in packages.items()]
         subprocess.run(
             ["npm", "install", "--prefix", str(_DIRECTORY), "--no-audit", "--no-fund", "--loglevel=error", *wanted],
-            check=True, timeout=120,
+            check=True, timeout=120 * PATIENCE,
         )  # fmt: skip
 
 
@@ -49,7 +50,7 @@ def run(script: Path, target, dbname: str, *arguments: str, timeout: float = 60)
         "PGSSLMODE": "no-verify" if getattr(target, "encrypted", False) else "disable",
     }
     done = subprocess.run(
-        ["node", str(script), *arguments], capture_output=True, text=True, timeout=timeout, env=variables
+        ["node", str(script), *arguments], capture_output=True, text=True, timeout=timeout * PATIENCE, env=variables
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

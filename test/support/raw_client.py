@@ -7,6 +7,7 @@ import time
 
 from . import backend, encryption, frontend
 from .backend import Message
+from .waiting import PATIENCE
 
 
 class ConnectionClosed(Exception):
@@ -18,11 +19,11 @@ class ConnectionClosed(Exception):
 
 
 class RawClient:
-    """One connection. Every wait ends after `timeout` seconds with TimeoutError."""
+    """One connection. Every wait ends after `timeout` seconds, times PATIENCE, with TimeoutError."""
 
     def __init__(self, target, timeout: float = 10, receive_buffer: int | None = None, source: str | None = None):
         """`target` has host and port, or is a path of a Unix-domain socket. `source`: the address to come from."""
-        self.timeout = timeout
+        self.timeout = timeout * PATIENCE
         self.key: tuple[int, bytes] | None = None
         self.parameters: dict[str, str] = {}
         self._buffer = bytearray()
@@ -34,7 +35,7 @@ class RawClient:
             address = (target.host, target.port)
         if receive_buffer is not None:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
-        self.socket.settimeout(timeout)
+        self.socket.settimeout(self.timeout)
         try:
             if source is not None:
                 self.socket.bind((source, 0))

@@ -5,6 +5,8 @@ import socket
 import ssl
 from dataclasses import dataclass, field
 
+from .waiting import PATIENCE
+
 
 @dataclass
 class Answer:
@@ -52,7 +54,7 @@ class RestClient:
         self.headers = headers or {}
 
     def connect(self, timeout: float = 20) -> socket.socket:
-        connection = socket.create_connection((self.host, self.port), timeout)
+        connection = socket.create_connection((self.host, self.port), timeout * PATIENCE)
         return self._tls.wrap_socket(connection, server_hostname=self.host) if self._tls else connection
 
     def format(self, method: str, path: str, body=None, headers: dict | None = None) -> bytes:

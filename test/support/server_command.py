@@ -6,6 +6,7 @@ import subprocess
 from .moving_cluster import server_command
 from .paths import postgres_bindir
 from .postgres import PostgresServer
+from .waiting import PATIENCE
 
 
 def variables(node: PostgresServer, primary: PostgresServer, **others: object) -> dict[str, str]:
@@ -30,7 +31,7 @@ def variables(node: PostgresServer, primary: PostgresServer, **others: object) -
 
 def run(action: str, environment: dict[str, str], status: int = 0) -> str:
     """What the command has written. It must end with that exit status."""
-    done = subprocess.run([str(server_command()), action], env=environment, capture_output=True, text=True, timeout=120)
+    done = subprocess.run([str(server_command()), action], env=environment, capture_output=True, text=True, timeout=120 * PATIENCE)
     assert done.returncode == status, done.stdout + done.stderr
     return done.stdout + done.stderr
 

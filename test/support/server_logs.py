@@ -10,6 +10,7 @@ _STATEMENT = re.compile(r"(?:statement|execute [^:]*|fastpath function call): (.
 # A Query of nothing but settings, and the BEGIN and COMMIT around them. Startup settings are replayed with set_config().
 _SET_CONFIG = r"pg_catalog\.set_config\('[^']*', '[^']*', false\)"
 _SETS = re.compile(rf"(?:\s*(?:BEGIN|COMMIT|(?:RE)?SET [^;]*|SELECT {_SET_CONFIG}(?:, {_SET_CONFIG})*)(?:;|$))+")
+_SERVER_ID = "SELECT (1000000 OPERATOR(pg_catalog.*) pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))"
 
 
 def is_replayed_set(text: str) -> bool:
@@ -34,9 +35,10 @@ class ServerLogs:
         """The text of each Query and Execute. The servers must have log_statement = all.
 
         Checks that depend on time are left out: the check of the catalog by its text, and health checks because they use another database.
+        So is the query for the server's id. Each new connection sends it, and a pool opens more connections on a busy machine.
         """
         texts = [found[1].strip() for message in self._messages() if (found := _STATEMENT.match(message))]
-        return [text for text in texts if not is_catalog_check(text)]
+        return [text for text in texts if not is_catalog_check(text) and not text.startswith(_SERVER_ID)]
 
     def count(self, text: str) -> int:
         return sum(text in message for message in self._messages())

@@ -9,6 +9,7 @@ from pathlib import Path
 from . import processes
 from .balancer import PgBalancer
 from .paths import pgbalancer_binary
+from .waiting import PATIENCE
 
 TAKEN_OVER = re.compile(r"has taken over from \S+; sessions kept: (\d+), ended: (\d+); clients waited (\d+) ms")
 
@@ -33,7 +34,7 @@ def start_upgrade(balancer: PgBalancer, *options: str) -> subprocess.Popen:
 def try_upgrade(balancer: PgBalancer, *options: str) -> tuple[int, str]:
     """The exit code and the output."""
     with start_upgrade(balancer, *options) as command:
-        output = command.communicate(timeout=90)[0]
+        output = command.communicate(timeout=90 * PATIENCE)[0]
     return command.returncode, output
 
 

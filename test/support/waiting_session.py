@@ -1,15 +1,15 @@
 """A pgbalancer with one session that a test makes wait, and what clients, the console and the server see of it."""
 
-import select
 import socket
 import struct
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from typing import Any
 
 from . import frontend, processes
 from .balancer import PgBalancer
-from .holding_proxy import HoldingProxy
+from .holding_proxy import HoldingProxy, is_writable
 from .postgres import HOST, PostgresServer
 from .raw_client import ConnectionClosed, RawClient, connected
 from .tempdirs import SessionDirectory
@@ -96,13 +96,21 @@ class Scene:
         # An end of file would queue behind the unread data, so closing must reset the connection.
         self.client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         rest = memoryview(data)
-        while select.select([], [self.client.socket], [], 0.2)[1]:
-            rest = rest[self.client.socket.send(rest) :]
-            assert rest, "pgbalancer has read everything"
+
+        def is_full() -> bool:
+            nonlocal rest
+            while rest and is_writable(self.client.socket):
+                rest = rest[self.client.socket.send(rest) :]
+            return self.proxy.is_server_full() and self.has_stopped_reading(self.client.socket)
+
+        await_condition(is_full, what="pgbalancer's socket to the server is full")
+        assert rest, "pgbalancer has read everything"
 
         def send_rest() -> None:
+            unsent = rest
             with suppress(OSError):  # the answers show whether the session has ended
-                self.client.socket.sendall(rest)
+                while unsent:  # sendall() would have one timeout for all the data
+                    unsent = unsent[self.client.socket.send(unsent) :]
 
         self.on_release.append(send_rest)
 
@@ -116,6 +124,13 @@ class Scene:
     def state_at(self, port: int) -> str | None:
         """The state of the client with this port, or None if the console does not list it."""
         return next((row["state"] for row in self.show("SOCKETS") if (row["type"], row["port"]) == ("C", str(port))), None)
+
+    def has_stopped_reading(self, sender: socket.socket) -> bool:
+        """Whether pgbalancer leaves this socket's data unread, although its workers run."""
+        before = _unread_bytes(sender)
+        for _ in range(2):  # every worker answers, so each has a whole turn between the two answers
+            self.show("SOCKETS")
+        return 0 < before == _unread_bytes(sender)
 
     def await_queued(self) -> None:
         await_condition(lambda: "waiting" in (self.state_at(port_of(self.client)) or ""), what="the console shows a waiting client")
@@ -205,3 +220,13 @@ class Scene:
 
 def port_of(client: RawClient) -> int:
     return client.socket.getsockname()[1]
+
+
+def _unread_bytes(sender: socket.socket) -> int:
+    """How many bytes wait in the socket at the other end."""
+    ports = [sender.getpeername()[1], sender.getsockname()[1]]
+    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
+        _, local, remote, _, queues, *_ = line.split()
+        if [int(address.split(":")[1], 16) for address in (local, remote)] == ports:
+            return int(queues.split(":")[1], 16)
+    return 0

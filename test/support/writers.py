@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 import psycopg
 
-from .waiting import await_condition
+from .waiting import PATIENCE, await_condition
 
 ACCOUNTS = 1000
 BALANCE = 1000
@@ -133,7 +133,7 @@ class _Clients:
 
     def __init__(self, target, dbname: str, count: int, pause: float = 0, **parameters):
         def connect():
-            return target.connect(**{"dbname": dbname, "connect_timeout": 60} | parameters)
+            return target.connect(**{"dbname": dbname, "connect_timeout": round(60 * PATIENCE)} | parameters)
 
         self.dbname = dbname
         self._stopping = threading.Event()
@@ -151,7 +151,7 @@ class _Clients:
     def stop(self, deadline: float = 60) -> None:
         self._stopping.set()
         for thread in self._threads:
-            thread.join(deadline)
+            thread.join(deadline * PATIENCE)
         hanging = [c.number for c, thread in zip(self.clients, self._threads) if thread.is_alive()]
         assert not hanging, f"clients {hanging} got no answer"
         crashes = [client.crash for client in self.clients if client.crash]

@@ -96,7 +96,7 @@ class Laboratory:
         self._writers: list[HostWriters] = []
         try:
             self._start_servers(servers, replication | dict(server_settings or {}))
-            self.settings |= {"recovery_command": installed("recovery_command")}
+            self.settings.setdefault("recovery_command", installed("recovery_command"))
             self.settings |= {f"backend_data_directory{station}": server.data for station, server in self.servers.items()}
             for host in self.hosts:
                 host.balancer = HostBalancer(session, host.namespace, host.station, self.settings, self.directory)

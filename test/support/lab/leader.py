@@ -3,7 +3,7 @@
 import os
 import time
 
-from ..waiting import ConditionNotMet
+from ..waiting import PATIENCE, ConditionNotMet
 from .laboratory import Laboratory
 
 
@@ -17,7 +17,7 @@ class Leader:
         self._log.seek(0, os.SEEK_END)
 
     def await_words(self, words: str, deadline: float = 30) -> None:
-        end = time.monotonic() + deadline
+        end = time.monotonic() + deadline * PATIENCE
         said = b""
         with self._log:
             while words.encode() not in said:
