@@ -10,16 +10,24 @@ namespace pgbalancer {
 uint64_t LockQuestions::ask(Pool &pool, std::string sql, OwnReceiver receiver) {
     const uint64_t number = ++last_number_;
     questions_.push_back({.number = number, .pool = &pool, .sql = std::move(sql), .receiver = std::move(receiver)});
+    find_connection(pool);
+    return number;
+}
+
+void LockQuestions::find_connection(Pool &pool) {
     Subpool &subpool = pool.subpool(pools_.primary());
-    if (pools_.is_held(subpool)) {
-        return number;
+    if (pools_.is_held(subpool) || first_unsent(pool) == questions_.end()) {
+        return;
     }
     if (!subpool.idle.empty()) {
         pools_.give_back(subpool.take_last_idle()); // runs any inspection that is due, then send()
     } else if (subpool.opening == 0) {
         pools_.open_spare(subpool, pool.limits());
     }
-    return number;
+}
+
+std::vector<LockQuestions::Question>::iterator LockQuestions::first_unsent(const Pool &pool) {
+    return std::ranges::find_if(questions_, [&pool](const Question &one) { return one.pool == &pool && !one.is_sent; });
 }
 
 void LockQuestions::withdraw(uint64_t number) {
@@ -27,8 +35,7 @@ void LockQuestions::withdraw(uint64_t number) {
 }
 
 bool LockQuestions::send(ServerConnection &server) {
-    const auto question = std::ranges::find_if(
-        questions_, [&server](const Question &each) { return each.pool == &server.pool() && !each.is_sent; });
+    const auto question = first_unsent(server.pool());
     if (question == questions_.end() || !pools_.is_on_primary(server)) {
         return false;
     }

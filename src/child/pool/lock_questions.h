@@ -14,6 +14,9 @@ class LockQuestions {
 
     // Runs `sql` on the pool's next free connection, and returns a number for withdraw().
     uint64_t ask(Pool &pool, std::string sql, OwnReceiver receiver);
+    // Takes or opens a connection for the pool's next question. Call it again while the answer is outstanding, because
+    // that connection may be closed before it runs the question.
+    void find_connection(Pool &pool);
     void withdraw(uint64_t number);
     bool empty() const { return questions_.empty(); }
     // Uses a free connection that is in no idle list, if its pool has a question. Returns true if it did.
@@ -27,6 +30,7 @@ class LockQuestions {
         OwnReceiver receiver;
         bool is_sent = false;
     };
+    std::vector<Question>::iterator first_unsent(const Pool &pool);
     void on_answer(ServerConnection &server, uint64_t number, OwnAnswer &answer);
 
     Pools &pools_;

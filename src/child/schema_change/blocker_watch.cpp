@@ -69,6 +69,8 @@ void BlockerWatch::poll(Pool &pool, uint32_t pid) {
     } else if (question_ == 0) {
         is_about_attempt_ = false;
         ask(pool, holders_query(awaited_.relation, pid));
+    } else {
+        pools_.lock_questions().find_connection(pool);
     }
 }
 
