@@ -135,6 +135,14 @@ class ExpectationQueue : public Ring<Expectation> {
         }
         return false;
     }
+    bool owes_ready() const {
+        for (size_t i = 0; i < size(); i++) {
+            if (pgbalancer::ends_with_ready(at(i).reply)) {
+                return true;
+            }
+        }
+        return false;
+    }
     // True if a ReadyForQuery is owed, and no later message can run a statement.
     bool has_only_complete_work() const {
         for (size_t i = size(); i-- > 0;) {

@@ -63,9 +63,9 @@ bool CancelRequests::send_for_delayed(ServerConnection &server, const CancelSend
     return send(server, sender);
 }
 
-void CancelRequests::repeat_if_due(ServerConnection &server) {
+void CancelRequests::repeat_if_due(ServerConnection &server, bool stays_due) {
     if (server.cancel_again_ms() != 0 && worker_.now_ms() >= server.cancel_again_ms() && !server.cancel_in_flight()) {
-        server.set_cancel_again(0);
+        server.set_cancel_again(stays_due ? worker_.now_ms() + kCancelAgainMs : 0);
         send(server);
     }
 }

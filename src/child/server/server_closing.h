@@ -44,7 +44,8 @@ class CancelRequests {
     // request that arrives before it has read the statement. So if the statement keeps running, one more request
     // follows.
     bool send_for_delayed(ServerConnection &server, const CancelSender &sender = {});
-    void repeat_if_due(ServerConnection &server); // called at each tick
+    // Called at each tick. With `stays_due`, a further request follows.
+    void repeat_if_due(ServerConnection &server, bool stays_due);
     // Cancels a server process that no longer has a session. `fd` is its connection.
     // `connector` encrypts the request; it is null if the process's own connection is not encrypted.
     void send(int node, int fd, const ResolvedAddress &address, const CancelKey &key, TlsConnectorRef connector) {

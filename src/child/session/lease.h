@@ -299,6 +299,7 @@ void begin_probe(Session &session, ProbedSettings settings);
 bool is_cancelled_unsent(const Session &session);
 bool fail_if_cancelled_unsent(Session &session);
 void deliver_cancel(Session &session);
+void repeat_cancel(Session &session);
 void release_ready(Session &session);
 
 // The statements that may have run a user's code since the last probe.

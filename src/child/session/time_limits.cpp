@@ -319,7 +319,7 @@ void check_limits(Session &session, int64_t now_ms) {
     case Phase::ready:
         if (session.server() != nullptr) {
             publish_use(session, now_ms);
-            session.worker.pools().cancels().repeat_if_due(*session.server());
+            repeat_cancel(session);
         }
         if (session.this_lease.changes.any()) {
             session.this_lease.changes.update_commit(session);

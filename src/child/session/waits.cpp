@@ -68,6 +68,13 @@ bool will_end(Session &session, Wait kind, bool is_queued) {
     return false;
 }
 
+// Whether the session holds back its statement until the server has answered the statement's Parse.
+bool awaits_parse(const Session &session) {
+    const ServerConnection &server = *session.server();
+    return session.buffer.is_waiting_for(Wait::outcome) && server.open_batch() && !server.has_portal() &&
+           !server.expected().owes_ready();
+}
+
 } // namespace
 
 void assert_waits(ServingWorker &worker) {
@@ -165,8 +172,13 @@ bool Session::cancel(const CancelSender &sender) {
     }
     CancelRequests &requests = worker.pools().cancels();
     constexpr int64_t kJustSentMs = 1000;
-    return worker.turn_ms() - server_->waited_until_ms() < kJustSentMs ? requests.send_for_delayed(*server_, sender)
-                                                                       : requests.send(*server_, sender);
+    const bool is_delayed = worker.turn_ms() - server_->waited_until_ms() < kJustSentMs || awaits_parse(*this);
+    return is_delayed ? requests.send_for_delayed(*server_, sender) : requests.send(*server_, sender);
+}
+
+// Repeats a cancel request that the server process may have ignored. The request stays due until its statement is sent.
+void repeat_cancel(Session &session) {
+    session.worker.pools().cancels().repeat_if_due(*session.server(), awaits_parse(session));
 }
 
 // Whether a cancel request has been postponed, and the lease has run nothing for the client. The statement is then not

@@ -275,13 +275,20 @@ def test_a_drivers_statement_steps_back(balancer, scene, migrate, in_transaction
 
 
 def test_the_statement_is_not_repeated_while_its_blocker_runs(balancer, scene, raw):
+    """Also if the connections that watch the blocker are replaced meanwhile."""
+    watching = "SELECT DISTINCT virtualtransaction"
+    connections = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND usename = 'app'"
     scene.run(f"ALTER DATABASE {scene.dbname} SET log_statement = 'all'")
     client = raw(balancer)
     with scene.reader() as reader:
         client.send(frontend.query(ALTER))
         await_notice(client, reader)
         attempts = scene.logged(ALTER)
-        await_condition(lambda: scene.logged("SELECT DISTINCT virtualtransaction") >= 12)
+        former = set(scene.run(connections))
+        scene.run(f"ALTER DATABASE {scene.dbname} SET work_mem = '5MB'")
+        await_condition(lambda: not former & set(scene.run(connections)), what="the connections are replaced")
+        questions = scene.logged(watching)
+        await_condition(lambda: scene.logged(watching) >= max(12, questions + 3))
         assert scene.logged(ALTER) == attempts
     assert outcome(client) == ("ALTER TABLE", "I")
     assert scene.logged(ALTER) == attempts + 1
@@ -484,6 +491,23 @@ def test_a_cancel_that_arrives_before_the_server_has_read_the_parse_ends_the_att
         with processes.stopped(pid):
             ctl(balancer, "resume")
             cancel(balancer, client.key)
+        assert outcome(client) == ("57014", "I")
+
+
+def test_a_cancel_is_remembered_while_the_server_does_not_read_the_parse(make_balancer, proxy, scene, raw):
+    """The server process ignores the request, and also the one that pgbalancer repeats."""
+    balancer = make_balancer(backends=proxy.backends)
+    client = raw(balancer)
+    client.rows(PIN)
+    proxy.release()  # the proxy only watches
+    with scene.reader():
+        with processes.stopped(int(client.value("SELECT pg_backend_pid() FROM items"))):
+            proxy.hold(ALTER.encode())
+            client.send(REQUESTS["batch"])
+            proxy.await_held()
+            cancel(balancer, client.key)
+            proxy.hold(frontend.cancel_request(0, b"")[4:8])
+            proxy.await_held()
         assert outcome(client) == ("57014", "I")
 
 
