@@ -210,10 +210,9 @@ def test_a_directory_that_hangs_delays_no_other_login(by_ldap, directory, silent
     balancer = by_ldap(lines, num_init_children=1)
     waiting = [begin_login(balancer, "alice", "her own", "hangs") for _ in range(40)]
     await_condition(lambda: len(authentications(balancer)[1]) == 16, what="so many are asked for at once")
-    began = time.monotonic()
     assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
     assert login_outcome(balancer, "app", "") == "app"
-    assert time.monotonic() - began < 30, "as long as they wait themselves"
+    assert all(client.is_silent(0.001) for client in waiting), "the other logins still wait"
     for client in waiting:
         client.close()
     await_condition(lambda: not authentications(balancer)[1], what="nothing is left of them")

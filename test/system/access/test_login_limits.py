@@ -11,7 +11,8 @@ from support import frontend as fe
 from support import processes
 from support.raw_client import RawClient
 from support.rest_client import RestClient, Scrape
-from support.waiting import await_condition
+from support.speed_limits import speed_limit
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -158,14 +159,15 @@ def test_a_client_that_leaves_before_its_password_is_no_login_failure(make_balan
     assert metric(balancer, "login_failures_total") == 0
 
 
-def test_authentication_timeout_covers_the_whole_login(make_balancer):
+@speed_limit(8)
+def test_authentication_timeout_covers_the_whole_login(make_balancer, limit):
     balancer = make_balancer(authentication_timeout="1s", num_init_children=1, **PASSWORDS)
     began = time.monotonic()
     with RawClient(balancer) as client:
         client.send(b"\0\0\x27\x10\0\3\0\0")
         with pytest.raises(OSError):
-            while time.monotonic() - began < 8:
+            while time.monotonic() - began < 30 * PATIENCE:
                 client.send(b"x")
                 if not client.is_silent(0.05):
                     raise ConnectionResetError
-    assert time.monotonic() - began < 8
+    assert time.monotonic() - began < limit

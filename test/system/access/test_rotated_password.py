@@ -3,7 +3,8 @@
 import os
 import re
 import socket
-from contextlib import ExitStack
+import time
+from contextlib import ExitStack, contextmanager
 from random import Random
 
 import psycopg
@@ -19,7 +20,16 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.plain_only("encrypted clients
 def worker_of(balancer, session) -> int:
     with socket.socket(fileno=os.dup(session.fileno())) as client_end:
         port = client_end.getsockname()[1]
-    return processes.connection_owners(balancer.worker_pids(), balancer.port)[port]
+    # No worker has a client that is on its way to another one.
+    return await_condition(lambda: processes.connection_owners(balancer.worker_pids(), balancer.port).get(port))
+
+
+@contextmanager
+def left_out(worker: int):
+    """Stops a worker. The other worker passes clients to it for three more ticks, and nothing shows when these have ended."""
+    with processes.stopped(worker):
+        time.sleep(0.5)
+        yield
 
 
 class Rotation:
@@ -117,7 +127,7 @@ def test_a_new_client_that_moves_to_another_worker_gets_the_new_defaults(make_ba
         return stack.enter_context(balancer.connect(dbname=dbname, user="returning_user"))
 
     first, second = balancer.worker_pids()
-    with processes.stopped(second):
+    with left_out(second):
         old = [connect() for _ in range(3)]
         for statement in "BEGIN; SELECT txid_current()", "COMMIT":
             for session in old:
@@ -126,7 +136,7 @@ def test_a_new_client_that_moves_to_another_worker_gets_the_new_defaults(make_ba
     old[0].execute("ALTER ROLE returning_user SET work_mem = '5MB'")
     assert old[0].execute("SHOW work_mem").fetchone() != ("5MB",)
     cluster.primary.query("ALTER ROLE returning_user LOGIN")
-    with processes.stopped(first):
+    with left_out(first):
         new, seen = connect(), set()
 
     def has_moved():

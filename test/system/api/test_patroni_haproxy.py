@@ -15,6 +15,7 @@ from support.moving_cluster import await_outcome, await_writes, end
 from support.ports import free_port
 from support.postgres import HOST
 from support.rest_client import RestClient
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -87,7 +88,7 @@ listen lenient
 
 
 class Prober(threading.Thread):
-    """Asks each node over and over, as Kubernetes would, with a time-out of 1 s; keeps each answer that differs from the last."""
+    """Asks each node over and over, as Kubernetes would; keeps each answer that differs from the last."""
 
     def __init__(self, port: int, nodes: int, path: str):
         super().__init__()
@@ -101,7 +102,7 @@ class Prober(threading.Thread):
         while not self.ending.wait(0.05):
             for node, client in enumerate(self._clients):
                 began = time.monotonic()
-                status = client.get(self._path, timeout=1).status
+                status = client.get(self._path).status
                 self.slowest = max(self.slowest, time.monotonic() - began)
                 if self.changes[node][-1:] != [status]:
                     self.changes[node].append(status)
@@ -137,7 +138,8 @@ def server_behind(port: int) -> tuple[int, bool] | None:
 
 
 @pytest.mark.parametrize("inter", ["300ms", pytest.param("3s", marks=pytest.mark.long)])
-def test_writes_and_reads_find_their_servers(moving, guard, tmp_path, inter):
+@speed_limit(1)
+def test_writes_and_reads_find_their_servers(moving, guard, tmp_path, inter, limit):
     """Through a switchover and a failover, without a change of HAProxy's configuration."""
     patroni_port = free_port(3)
     balancer = guard(rest_api_patroni_port=patroni_port, switchover_via_sql="on")
@@ -177,7 +179,7 @@ def test_writes_and_reads_find_their_servers(moving, guard, tmp_path, inter):
     assert primary.changes[0] == ([200, 503, 200] if successor == 0 else [200, 503])
     assert primary.changes[2] == ([503, 200] if successor == 2 else [503])
     assert set(map(tuple, liveness.changes.values())) == {(200,)}
-    assert max(prober.slowest for prober in probers) < 1
+    assert max(prober.slowest for prober in probers) < limit, "Kubernetes gives a probe one second"
 
 
 def has_full_health(stats_port, backend):

@@ -9,6 +9,7 @@ import pytest
 from support import processes
 from support.paths import is_sanitized
 from support.rest_client import RestClient, read_answer
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -91,7 +92,8 @@ def test_random_bytes_do_no_harm(balancer):
     assert rest.get("/api/v1/health/live").status == 200
 
 
-def test_a_request_that_never_ends_is_given_up(make_balancer):
+@speed_limit(5)
+def test_a_request_that_never_ends_is_given_up(make_balancer, limit):
     balancer = make_balancer(rest_api_timeout="1s")
     rest = RestClient(balancer.rest_port)
     with rest.connect() as slow, slow.makefile("rb") as stream:
@@ -106,10 +108,12 @@ def test_a_request_that_never_ends_is_given_up(make_balancer):
                     break
             except TimeoutError:
                 pass
+        else:
+            pytest.fail("no answer while bytes kept coming")
         slow.settimeout(10)
         answer = read_answer(stream)
         assert answer.status == 408 and answer.json["code"] == "timeout"
-        assert time.monotonic() - began < 5
+        assert time.monotonic() - began < limit
 
 
 def test_slow_clients_keep_nobody_out(make_balancer):

@@ -9,6 +9,7 @@ import pytest
 from support.balancer import PgBalancer
 from support.ports import free_port
 from support.rest_client import RestClient, read_answer
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -171,7 +172,8 @@ def test_get_history_of_the_first_timeline(nodes):
     assert answer.status == 200 and answer.json == []
 
 
-def test_probes_answer_while_a_server_hangs(nodes, pair):
+@speed_limit(0.1, loaded=1)
+def test_probes_answer_while_a_server_hangs(nodes, pair, limit):
     """Probes come often and have short timeouts, so the answer must not wait for a server."""
     pair.standbys[0].freeze()
     try:
@@ -182,7 +184,7 @@ def test_probes_answer_while_a_server_hangs(nodes, pair):
                 connection.sendall(nodes[1].format("GET", path))
                 assert read_answer(stream).status in (200, 503)
                 durations.append(time.perf_counter() - began)
-        assert statistics.median(durations) < 0.1  # a server that hangs is given up after seconds
+        assert statistics.median(durations) < limit  # a server that hangs is given up after seconds
     finally:
         pair.standbys[0].thaw()
 

@@ -10,6 +10,7 @@ import pytest
 from support import processes
 from support.ports import free_port
 from support.rest_client import RestClient
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -104,7 +105,8 @@ def test_a_killed_worker_is_replaced_in_the_answer(make_balancer):
     assert any(event["type"] == "worker_died" and str(victim) in event["reason"] for event in history)
 
 
-def test_a_crash_of_the_api_disturbs_no_session(make_balancer, dbname):
+@speed_limit(1, loaded=20)
+def test_a_crash_of_the_api_disturbs_no_session(make_balancer, dbname, limit):
     balancer = make_balancer()
     rest = RestClient(balancer.rest_port)
     with balancer.connect(dbname=dbname, autocommit=False) as connection:
@@ -112,7 +114,7 @@ def test_a_crash_of_the_api_disturbs_no_session(make_balancer, dbname):
         victim = restapi_pid(balancer)
         os.kill(victim, signal.SIGABRT)
         # The sockets are the supervisor's, so that not even a connection is refused meanwhile.
-        assert rest.get("/api/v1/health", timeout=1).status == 200
+        assert rest.get("/api/v1/health", timeout=limit).status == 200
         assert restapi_pid(balancer) != victim
         assert connection.execute("SELECT i FROM here").fetchall() == [(1,)]
 

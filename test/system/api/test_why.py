@@ -81,11 +81,12 @@ def pool_size_too_small(incident):
 
 
 def fill_the_server(incident, count, **settings):
-    incident.own_cluster(PostgresCluster(incident.session, max_connections=24, superuser_reserved_connections=6))
+    incident.own_cluster(PostgresCluster(incident.session, max_connections=26, superuser_reserved_connections=8))
     incident.start(**settings, connect_timeout=60)
     clients = incident.clients(count)
     with pytest.raises(Exception, match="connection slots"):
         incident.clients(20, incident.cluster.primary, user="other", application_name="leak")
+    incident.clients(2, incident.cluster.primary, user="postgres")  # the server stays full if a brief connection has had a slot
     return clients
 
 
@@ -134,6 +135,7 @@ def test_the_cause_is_named_and_the_printed_command_ends_it(incident, plant):
 
 @pytest.mark.long
 @pytest.mark.parametrize("plant", SEVEN)
+@pytest.mark.timed
 def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident, plant):
     waiters = plant(incident)
     print(f"{plant.__name__}: named after {incident.named - incident.planted:.1f} s")

@@ -391,6 +391,7 @@ def test_the_gap_when_the_primary_stops_answering(cluster, before):
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_the_latency_of_reads_when_a_standby_is_lost(cluster, before):
     """Of all reads, those that were under way there included."""
     balancer = before()

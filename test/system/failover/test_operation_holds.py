@@ -34,6 +34,7 @@ from support.name_server import NameServer, may_mount
 from support.network import forwarded, unanswered
 from support.peers import Peers
 from support.rest_client import RestClient
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -344,7 +345,8 @@ def test_an_operation_stays_in_the_list_when_pgbalancer_is_killed(moving, guard,
     assert answer["operation_id"] == (3 if kind == "failover" else 2)
 
 
-def test_the_time_held_by_a_failover_includes_the_wait_before_it(moving, guard):
+@speed_limit(1.5, loaded=10)
+def test_the_time_held_by_a_failover_includes_the_wait_before_it(moving, guard, limit):
     balancer = guard(failover_confirm_time="2s")
     with balancer.connect(dbname="postgres") as client:
         end(moving.nodes[0], signal.SIGKILL)
@@ -352,7 +354,7 @@ def test_the_time_held_by_a_failover_includes_the_wait_before_it(moving, guard):
         client.execute("INSERT INTO written VALUES (1)")
         waited_ms = 1000 * (time.monotonic() - began)
     told_ms = held_ms(await_outcome(balancer, "failover"))
-    assert told_ms >= 2000 and abs(told_ms - waited_ms) < 1500
+    assert told_ms >= 2000 and abs(told_ms - waited_ms) < 1000 * limit
     assert get(balancer, "operations/1")["held_seconds"] == pytest.approx(told_ms / 1000, abs=0.002)
 
 

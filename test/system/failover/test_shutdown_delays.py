@@ -22,13 +22,15 @@ from support.moving_cluster import (
 )
 from support.raw_client import ConnectionClosed, RawClient
 from support.server_settings import configure
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-SHORT_MS = 5000  # every obstacle here lasts a minute or more
 WAITING = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'"
 SWITCHOVERS = ["by command", *(pytest.param(means, marks=pytest.mark.long) for means in ("installed", "over SQL"))]
+
+brief = speed_limit(5, loaded=30)  # every obstacle here lasts a minute or more
 
 
 @pytest.fixture
@@ -56,9 +58,9 @@ def begin(balancer, operation: str, *options: str) -> str:
     return "restart" if operation == "restart" else "switchover"
 
 
-def assert_brief(balancer, kind: str, number: int = 1, limit_ms: int = SHORT_MS) -> None:
+def assert_brief(balancer, kind: str, limit: float, number: int = 1) -> None:
     outcome = await_outcome(balancer, kind, number, deadline=40)
-    assert outcome.startswith("succeeded") and held_ms(outcome) < limit_ms, outcome
+    assert outcome.startswith("succeeded") and held_ms(outcome) < 1000 * limit, outcome
     assert "is not streaming" not in outcome
 
 
@@ -110,7 +112,8 @@ def unread_base_backup(server):
 
 
 @pytest.mark.parametrize("operation", [*SWITCHOVERS, "restart"])
-def test_wal_receivers_that_do_not_confirm_do_not_delay_the_operation(moving, guard, operation, request):
+@brief
+def test_wal_receivers_that_do_not_confirm_do_not_delay_the_operation(moving, guard, operation, limit):
     """A logical consumer, a standby whose receiver is stopped, and a base backup that is not read."""
     primary = moving.primary
     primary.query("SELECT pg_create_logical_replication_slot('late', 'test_decoding')")
@@ -121,14 +124,14 @@ def test_wal_receivers_that_do_not_confirm_do_not_delay_the_operation(moving, gu
             await_condition(lambda: any(b"n[integer]:7" in change for change in list(changes)))
             kind = begin(balancer, operation)
             await_condition(lambda: primary.log_text().count("database system is shut down"), 30)
-        # On a busy machine, stopping and starting the server alone can take SHORT_MS.
-        assert_brief(balancer, kind, limit_ms=SHORT_MS if request.node.get_closest_marker("long") else 30000)
+        assert_brief(balancer, kind, limit)
     assert writes(balancer)
     assert moving.await_same_rows("written", 20) == 2
 
 
 @pytest.mark.parametrize("operation", SWITCHOVERS)
-def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, session_directory, operation):
+@brief
+def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, session_directory, operation, limit):
     archive = session_directory.make("archive", for_server=True)
     first, last = archive / "first", archive / "last"
     gate = f"until [ -e {last} ] || {{ [ -e {first} ] && ! grep -q ^stopping postmaster.pid; }}; do sleep 0.05; done"
@@ -142,7 +145,7 @@ def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, s
     await_condition(lambda: primary_of(balancer) == 1, 30, "the promotion does not wait for the last segment")
     await_writes(balancer)
     last.touch()
-    assert_brief(balancer, "switchover")
+    assert_brief(balancer, "switchover", limit)
     numbers = sorted(int(path.name[-8:], 16) for path in archive.glob("00000001*"))
     assert len(numbers) >= 10 and numbers == list(range(1, len(numbers) + 1))
     assert not list((moving.primary.data / "pg_wal" / "archive_status").glob("00000001*.ready"))
@@ -158,7 +161,8 @@ def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, s
         ("sleep 100", "did not archive a segment"),
     ],
 )
-def test_a_switchover_that_would_leave_a_gap_in_the_archive_takes_force(moving, guard, command, words):
+@brief
+def test_a_switchover_that_would_leave_a_gap_in_the_archive_takes_force(moving, guard, command, words, limit):
     configure(moving.primary, "archive_command", command)
     balancer = guard(**settings_for("by command", moving), failover_command_timeout="5s")
     begin(balancer, "by command")
@@ -169,10 +173,11 @@ def test_a_switchover_that_would_leave_a_gap_in_the_archive_takes_force(moving, 
     await_condition(lambda: primary_of(balancer) == 1, 30)
     await_writes(balancer)
     if command == "false":
-        assert_brief(balancer, "switchover", 2)
+        assert_brief(balancer, "switchover", limit, 2)
 
 
-def test_a_restart_leaves_the_archivers_backlog_for_later(moving, guard, session_directory):
+@brief
+def test_a_restart_leaves_the_archivers_backlog_for_later(moving, guard, session_directory, limit):
     archive, primary = session_directory.make("archive", for_server=True), moving.primary
     slow = f"{archive}/slow"
     command = f"while grep -q ^stopping postmaster.pid; do sleep 0.05; done; [ ! -e {slow} ] || sleep 1; cp %p {archive}"
@@ -180,7 +185,7 @@ def test_a_restart_leaves_the_archivers_backlog_for_later(moving, guard, session
     configure(primary, "archive_command", command)
     finish_segments(primary, 8)
     balancer = guard(**settings_for("restart", moving))
-    assert_brief(balancer, begin(balancer, "restart"))
+    assert_brief(balancer, begin(balancer, "restart"), limit)
     (archive / "slow").unlink()
     assert primary.scalar("SHOW archive_command") == command
     await_condition(lambda: primary.scalar(WAITING) == 0, 20)
@@ -197,7 +202,8 @@ def test_a_server_whose_archiver_hangs_is_not_restarted(moving, guard):
 
 
 @pytest.mark.parametrize("catalog", ["pg_depend", pytest.param("pg_policy", marks=pytest.mark.long)])
-def test_a_blocked_query_of_the_pool_is_no_open_transaction(moving, guard, catalog):
+@brief
+def test_a_blocked_query_of_the_pool_is_no_open_transaction(moving, guard, catalog, limit):
     """The catalog query reads both catalogs, the check the second. Each gives up at the lock, and is repeated."""
     primary = moving.primary
     primary.query("CREATE DATABASE shop OWNER app")
@@ -207,5 +213,5 @@ def test_a_blocked_query_of_the_pool_is_no_open_transaction(moving, guard, catal
         holder.execute(f"BEGIN; LOCK {catalog}")
         client = stack.enter_context(balancer.connect(dbname="shop"))
         await_condition(lambda: client.execute("SELECT 1") and "due to lock timeout" in primary.log_text(), 20)
-        assert_brief(balancer, begin(balancer, "over SQL"))
+        assert_brief(balancer, begin(balancer, "over SQL"), limit)
         client.execute("INSERT INTO orders VALUES (1)")

@@ -31,12 +31,13 @@ from support.moving_cluster import (
     worker_process,
     writes,
 )
-from support.paths import ROOT, pgbalancer_binary
+from support.paths import ROOT, pgbalancer_binary, postgres_program
 from support.ports import free_port
 from support.rest_client import RestClient, Scrape
 from support.server_settings import configure
+from support.speed_limits import speed_limit
 from support.synchronous_mode import await_health, await_holder, await_holders, holders, listed
-from support.waiting import PATIENCE, await_condition
+from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
 
 pytestmark = pytest.mark.pooler_only
@@ -92,7 +93,8 @@ def test_the_manuals_example_makes_the_standby_synchronous(moving, guard):
 
 @both_sizes
 @pytest.mark.parametrize("hangs", [False, True], ids=["crash", "hang"])
-def test_commits_go_on_without_a_lost_standby(moving, guard, hangs):
+@speed_limit(5)
+def test_commits_go_on_without_a_lost_standby(moving, guard, hangs, limit):
     balancer = guard(synchronous_mode="on")
     first = await_holder(balancer)
     standby = moving.nodes[first]
@@ -112,7 +114,7 @@ def test_commits_go_on_without_a_lost_standby(moving, guard, hangs):
             await_health(balancer, "degraded", "no failover is possible")
             assert listed(moving.primary) == "" and not forecast(balancer)["ready"]
     print(f"longest time without a commit: {writers.longest_gap():.2f} s")
-    assert writers.longest_gap() < 5 and not writers.failures
+    assert writers.longest_gap() < limit and not writers.failures
     await_health(balancer, "ok")
     assert len(holders(balancer)) == 1
 
@@ -229,17 +231,23 @@ def test_in_strict_mode_a_promoted_standby_does_not_commit_alone(moving, guard):
 
 
 @pytest.mark.parametrize("moving, mode", [(1, "on"), (2, "on"), (2, "strict")], indirect=["moving"])
-def test_planned_work_releases_the_standby_first(moving, guard, mode):
-    balancer = guard(synchronous_mode=mode, demote_command=installed("demote_command"), **restarting(moving))
+@speed_limit(1)
+def test_planned_work_releases_the_standby_first(moving, guard, mode, tmp_path, limit):
+    settings, seen = restarting(moving), tmp_path / "listed"
+    show = f"{postgres_program('psql')} -h {moving.primary.host} -p {moving.primary.port} -U postgres -Atc 'SHOW synchronous_standby_names'"
+    settings["restart_command"] = f"{show} > {seen}; {settings['restart_command']}"
+    balancer = guard(synchronous_mode=mode, demote_command=installed("demote_command"), **settings)
     with writing(balancer) as writers:
         node = await_holder(balancer)
         ctl(balancer, "detach", str(node))
         await_condition(lambda: status_of(balancer, node) == "detached")
         assert f"server{node}" not in listed(moving.primary)
         ctl(balancer, "attach", str(node))
-        ctl(balancer, "restart", str(await_holder(balancer)), "--wait", "60")
+        node = await_holder(balancer)
+        ctl(balancer, "restart", str(node), "--wait", "60")
+        assert seen.read_text() and f"server{node}" not in seen.read_text()
         await_health(balancer, "ok")
-        assert writers.longest_gap() < PATIENCE
+        assert writers.longest_gap() < limit
         ctl(balancer, "restart", "0", "--wait", "60")
         writers.await_done()
         await_health(balancer, "ok")

@@ -428,10 +428,13 @@ def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(session
         return [row["pinned_reason"] for row in watched.balancer.show("POOL_PROCESSES") if row["pinned_reason"]]
 
     def is_held_up() -> bool:
-        """The read leaves a free connection. Without one, the writer's own connection would have to read the catalog."""
         watched.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")
         return proxy.is_holding()
 
+    # The writer would give its connection to a reader that waits, and to the held query, which is repeated every 2 s.
+    openers = [stack.enter_context(watched.connect()) for _ in range(8)]
+    for sql, opener in itertools.product(["BEGIN; SELECT txid_current()", "COMMIT"], openers):
+        opener.rows(sql)
     with watched.connect() as migration, watched.connect() as writer:
         proxy.hold_all(CATALOG_QUERY)
         began = len(logged.primary.log_text())

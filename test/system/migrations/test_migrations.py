@@ -347,6 +347,7 @@ def test_a_setting_stays_with_its_writer_while_the_request_that_made_its_trigger
 # DDL that brings session state, while a lock keeps pgbalancer from reading the catalog again
 
 BUSY = """
+    CREATE TABLE plain (n int);
     CREATE TABLE busy (n int); CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
     CREATE TRIGGER fires AFTER INSERT ON busy EXECUTE FUNCTION fires();
     CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.tenant', '1', false); END $$;
@@ -366,12 +367,18 @@ def without_new_snapshot(make_balancer, proxy, cluster, dbname, raw, schema: str
     migration = raw(balancer)
     migration.rows("SELECT enter()")  # its probe waits for the catalog
     migration.rows("SELECT pg_advisory_lock(1)")
-    openers = [raw(balancer) for _ in range(3)]  # without a free connection, a pinned session would read the catalog itself
+    openers = [raw(balancer) for _ in range(6)]  # without a free connection, a pinned session would read the catalog itself
     for sql, opener in itertools.product(["BEGIN; SELECT txid_current()", "COMMIT"], openers):
         opener.rows(sql)
     proxy.hold_all(CATALOG_QUERY)
     yield balancer, migration
     proxy.release()
+
+
+def await_confirmed_facts(proxy, client) -> None:
+    """The facts expire during slow DDL. A check confirms them only once the catalog is being read again."""
+    await_condition(lambda: client.rows("SELECT 1") and proxy.is_holding(), what="the catalog is being read")
+    await_catalog(client, "plain")
 
 
 def count_catalog_pins(balancer) -> int:
@@ -385,6 +392,7 @@ def test_sessions_that_cannot_reach_new_state_keep_no_connection(make_balancer, 
         clients = [raw(balancer) for _ in range(6)]
         clients[0].rows("BEGIN; INSERT INTO busy VALUES (1)")
         migration.rows(ddl)
+        await_confirmed_facts(proxy, raw(balancer))
         clients[0].rows("COMMIT")
         for client in clients:
             for sql in "INSERT INTO busy VALUES (1)", "SELECT enter()", "TABLE busy":

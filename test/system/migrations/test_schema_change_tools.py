@@ -162,6 +162,7 @@ def liquibase(project: Project) -> str:
 
 @pytest.mark.skipif(not (FETCHED / "complete").exists(), reason="run scripts/fetch-frameworks build/frameworks")
 @pytest.mark.parametrize("tool", [django, django_dropping_a_foreign_key, rails, alembic, knex, liquibase])
+@pytest.mark.timed
 def test_a_migration_behind_a_long_reader_lets_other_readers_pass(make_balancer, cluster, dbname, tmp_path, tool):
     server = cluster.primary
     with cluster.database(f"{dbname}_direct") as direct:

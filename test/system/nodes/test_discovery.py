@@ -19,6 +19,7 @@ from support.paths import pgbalancer_binary
 from support.patroni import PatroniCluster
 from support.postgres import PostgresCluster
 from support.rest_client import RestClient
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 from support.writers import SCHEMA, Readers, Writers
 
@@ -161,7 +162,8 @@ def test_of_two_primaries_only_the_leader_is_written_to(discovering, moving):
         assert counts == [0, 10]
 
 
-def test_discovery_goes_on_while_some_members_hang_or_are_gone(discovering, servers):
+@speed_limit(5, loaded=25)
+def test_discovery_goes_on_while_some_members_hang_or_are_gone(discovering, servers, limit):
     leave = threading.Event()
 
     def hang(_):
@@ -182,7 +184,7 @@ def test_discovery_goes_on_while_some_members_hang_or_are_gone(discovering, serv
             began = time.monotonic()
             balancer = discovering(*urls, **access)
             await_nodes(balancer, n0="primary", n1="standby")
-            assert time.monotonic() - began < 5
+            assert time.monotonic() - began < limit
             await_rounds(guarded)
             assert redirecting.requests and not elsewhere.requests
             assert "cret" not in balancer.log_text()

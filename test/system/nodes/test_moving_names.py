@@ -162,6 +162,7 @@ def test_a_failover_under_load(provider, kind, loss):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["names", "proxies"])
 @pytest.mark.parametrize("loss", ["stops", "crashes", "hangs"])
+@pytest.mark.timed
 def test_writes_go_on_within_five_seconds(provider, kind, loss):
     servers = provider(kind)
     seconds = fail_over_under_load(servers, servers.start_balancer(health_check_period=None), loss)

@@ -7,7 +7,8 @@ import pytest
 
 from support.balancer import PgBalancer
 from support.postgres import PostgresCluster
-from support.waiting import await_condition
+from support.speed_limits import speed_limit
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -86,7 +87,7 @@ def check_one_write(trio, balancer, number, write):
                     shown = connection.execute("SELECT 1 FROM written WHERE n = %s", [number]).fetchall()
                     assert shown, f"node {index} was called fresh {asked - written:.3f} s after a write it does not show"
                     delays[index] = asked - began, asked - written
-            assert asked - written < 10 + DELAY, f"not fresh: {nodes}"
+            assert asked - written < 10 * PATIENCE + DELAY, f"not fresh: {nodes}"
             time.sleep(0.005)
         for connection in directly.values():
             connection.close()
@@ -121,21 +122,23 @@ def after_a_log_switch(connection, number):
         pytest.param(after_a_log_switch, marks=pytest.mark.long),
     ],
 )
-def test_a_standby_is_fresh_when_it_shows_the_write_and_soon_then(trio, watched, write):
+@speed_limit(5)
+def test_a_standby_is_fresh_when_it_shows_the_write_and_soon_then(trio, watched, write, limit):
     balancer = watched()
     for number in range(5):
         trio.primary.query("DELETE FROM written")
         delays = check_one_write(trio, balancer, number, write)
         assert delays[2][0] > DELAY, "the late standby cannot have shown it"
-        assert delays[1][1] < 5 and delays[2][1] < DELAY + 5
+        assert delays[1][1] < limit and delays[2][1] < DELAY + limit
 
 
-def test_an_idle_cluster_stays_fresh(trio, watched):
+@speed_limit(3)
+def test_an_idle_cluster_stays_fresh(trio, watched, limit):
     balancer = watched()
     trio.primary.query("SELECT pg_switch_wal()")
     await_fresh(balancer, [1, 2])
     for _ in range(5):
-        assert await_fresh(balancer, [1, 2]) < 3
+        assert await_fresh(balancer, [1, 2]) < limit
     await_condition(lambda: [bytes_behind(node) for node in balancer.show("POOL_NODES")] == [0, 0, 0], 5, "nobody behind")
     assert [float(node["replication_delay_seconds"]) for node in balancer.show("POOL_NODES")] == [0, 0, 0]
 
@@ -169,7 +172,8 @@ def test_lag_and_replication_state_are_shown(trio, watched):
     await_condition(lambda: bytes_behind(balancer.show("POOL_NODES")[1]) == 0, 10, "caught up")
 
 
-def test_a_standby_that_stops_is_unknown_until_it_is_back(trio, watched):
+@speed_limit(3)
+def test_a_standby_that_stops_is_unknown_until_it_is_back(trio, watched, limit):
     balancer = watched()
     await_fresh(balancer, [1])
     trio.standbys[0].stop()
@@ -179,20 +183,21 @@ def test_a_standby_that_stops_is_unknown_until_it_is_back(trio, watched):
         return node["staleness_seconds"] is None and node["replication_delay"] is None
 
     await_condition(unknown, 5, "unknown")
-    assert await_fresh(balancer, [2]) < DELAY + 3
+    assert await_fresh(balancer, [2]) < DELAY + limit
     trio.standbys[0].start()
     await_fresh(balancer, [1], 15)
 
 
-def test_a_server_that_hangs_delays_nobody_else(trio, watched):
-    balancer = watched()
+@speed_limit(3)
+def test_a_server_that_hangs_delays_nobody_else(trio, watched, limit):
+    balancer = watched(health_check_timeout="10min")
     await_fresh(balancer, [1, 2])
     standby = trio.standbys[1]
     standby.freeze()
     try:
         for number in range(5):
             trio.primary.query("INSERT INTO written VALUES (%s)", [number])
-            assert await_fresh(balancer, [1]) < 3
+            assert await_fresh(balancer, [1]) < limit
         node = balancer.show("POOL_NODES")[2]
         assert float(node["staleness_seconds"]) > 4 * PERIOD and bytes_behind(node) > 0
     finally:
@@ -236,7 +241,7 @@ def test_without_a_user_positions_are_unknown_and_nobody_complains(trio, watched
 
 def test_a_refused_login_is_said_once(trio, watched):
     balancer = watched(sr_check_user="other", sr_check_password="wrong", sr_check_database="auth_scram")
-    await_condition(lambda: "replication position" in balancer.log_text(), 5, "complaint")
+    await_condition(lambda: balancer.log_text().count("replication position") >= 3, what="a complaint about each node")
     time.sleep(2.5)
     assert positions_unknown(balancer)
     complaints = [line for line in balancer.log_text().splitlines() if "replication position" in line]

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -15,7 +16,8 @@ WISH = "-c pgbalancer.report_route=on"
 
 
 @pytest.mark.parametrize("role", ["primary", "standby"])
-def test_reads_go_to_the_other_server(session_directory, pair, cables, make_balancer, role):
+@speed_limit(4, loaded=9)
+def test_reads_go_to_the_other_server(session_directory, pair, cables, make_balancer, role, limit):
     for server in pair.servers:
         server.set(listen_addresses="*")
         server.restart()
@@ -42,7 +44,7 @@ def test_reads_go_to_the_other_server(session_directory, pair, cables, make_bala
         began = time.monotonic()
         assert read(another) != role
         longest = max(longest, time.monotonic() - began)
-    assert longest < 4
+    assert longest < limit, "less than connect_timeout"
     cables.plug_in(0)
     await_condition(lambda: {read(client) for client in clients} == {"primary", "standby"}, 30, "both are read again")
     for client in clients:

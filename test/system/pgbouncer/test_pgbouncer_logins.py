@@ -246,7 +246,8 @@ def test_a_slow_query_delays_no_login_to_another_database(asking, cluster, dbnam
         holder.execute("SELECT pg_advisory_lock(7)")
         waiting.send(fe.startup({"user": "app", "database": "slow"}))
         await_condition(lambda: holder.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone(), what="the query waits")
-        assert outcome(bouncer, dbname="here", password=USERS["app"], connect_timeout=3) == "app"
+        assert outcome(bouncer, dbname="here", password=USERS["app"]) == "app"
+        assert waiting.is_silent(0.001)
 
 
 def test_the_lookup_follows_connect_query_and_the_console(asking, cluster, dbname):
@@ -280,7 +281,8 @@ def test_a_server_that_hangs_delays_no_login_to_another(asking):
         with RawClient(bouncer) as waiting:
             waiting.send(fe.startup({"user": "app", "database": "hangs"}))
             silent.accept()
-            assert outcome(bouncer, dbname="here", password=USERS["app"], connect_timeout=5) == "app"
+            assert outcome(bouncer, dbname="here", password=USERS["app"]) == "app"
+            assert waiting.is_silent(0.001)
             bouncer.reload(databases="hangs = $server dbname=postgres")
             assert waiting.receive().kind == b"R"
     finally:
@@ -403,7 +405,7 @@ def test_clients_with_new_startup_settings_log_in_while_their_pool_is_full(make_
     first = stack.enter_context(bouncer.connect(dbname="postgres", application_name="first"))
     first.execute("BEGIN; SELECT txid_current()")
     kinds = [{}, {"client_encoding": "LATIN1"}, {"client_encoding": "UTF8", "application_name": "web"}] * 4
-    clients = [stack.enter_context(bouncer.connect(dbname="postgres", connect_timeout=5, **kind)) for kind in kinds]
+    clients = [stack.enter_context(bouncer.connect(dbname="postgres", **kind)) for kind in kinds]
     assert [client.info.encoding for client in clients[:3]] == ["utf-8", "iso8859-1", "utf-8"]
     first.close()
     assert clients[1].execute("SELECT current_setting('client_encoding'), chr(228)").fetchone() == ("LATIN1", "ä")

@@ -89,7 +89,7 @@ def full_reply_queue(scene):
 def full_client_socket(scene):
     client = scene.start_session()
     client.send(fe.query("SELECT n, repeat('x', 200000) FROM generate_series(1, 300) n"))
-    await_condition(scene.proxy.is_stalled)
+    await_condition(lambda: any(map(scene.has_stopped_reading, scene.proxy.answering_sockets())), what="the client's socket is full")
     client.send(fe.query(OWN_SETTING))
 
 

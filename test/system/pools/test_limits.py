@@ -10,6 +10,7 @@ from support.balancer import PgBalancer
 from support.fake_server import ScriptedServer
 from support.postgres import PostgresCluster
 from support.raw_client import RawClient, connected
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -126,7 +127,8 @@ def test_idle_connections_are_not_in_the_way_of_a_database(balancer, cluster):
 # Waiting for a server connection
 
 
-def test_query_wait_timeout(make_balancer, dbname):
+@speed_limit(4)
+def test_query_wait_timeout(make_balancer, dbname, limit):
     balancer = make_balancer(num_init_children=1, max_pool=1, query_wait_timeout="1s")
     with connected(balancer, dbname) as holder, connected(balancer, dbname) as waiter:
         holder.query("BEGIN")
@@ -134,7 +136,7 @@ def test_query_wait_timeout(make_balancer, dbname):
         began = time.monotonic()
         waiter.send(fe.query("SELECT 'never'"))
         messages = waiter.receive_until(b"E")
-        assert 0.9 <= time.monotonic() - began < 4
+        assert 0.9 <= time.monotonic() - began < limit
         # The same class of error as "too many connections": there is no room on the server.
         assert messages[-1].sqlstate == "53300"
         assert holder.value("SELECT 2") == "2"
@@ -229,13 +231,14 @@ def test_busy_pools_do_not_take_each_others_connections_all_the_time(make_balanc
         assert 3 <= cluster.primary.scalar(made, [busy, busier]) <= 10
 
 
-def test_client_idle_limit(module_balancer, dbname):
+@speed_limit(4)
+def test_client_idle_limit(module_balancer, dbname, limit):
     balancer = module_balancer(client_idle_limit="1s")
     began = time.monotonic()
     with connected(balancer, dbname) as idle, connected(balancer, dbname) as busy:
         busy.send(fe.query("SELECT pg_sleep(3)"))
         assert fatal(idle.receive_to_end()) == "57P05"
-        assert 0.9 <= time.monotonic() - began < 4
+        assert 0.9 <= time.monotonic() - began < limit
         assert sqlstates(busy.receive_ready()) == [], "a session that waits for its query is not idle"
 
 
@@ -288,7 +291,8 @@ def test_a_statement_that_takes_long_without_a_sync_is_not_silence(module_balanc
         assert sqlstates(client.ask(fe.sync())) == []
 
 
-def test_authentication_timeout(make_balancer, dbname):
+@speed_limit(5)
+def test_authentication_timeout(make_balancer, dbname, limit):
     balancer = make_balancer(authentication_timeout="1s", client_auth_method="scram-sha-256", secrets=["app:TEXTapp-secret"])
     silent = RawClient(balancer)
     half = RawClient(balancer)
@@ -301,7 +305,7 @@ def test_authentication_timeout(make_balancer, dbname):
         messages = client.receive_to_end()
         assert sqlstates(messages) in ([], ["08006"], ["57P05"], ["08P01"], ["28000"])
         client.close()
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - began < limit
 
 
 # Server connections
@@ -316,7 +320,8 @@ def test_connection_life_time(make_balancer, cluster, dbname):
         assert client.value("SELECT 1") == "1"
 
 
-def test_connect_timeout(make_balancer, cluster, dbname):
+@speed_limit(6)
+def test_connect_timeout(make_balancer, cluster, dbname, limit):
     """A server that accepts and then says nothing."""
     with ScriptedServer(cluster.primary, lambda connection, parameters: connection.recv(1)) as server:
         balancer = make_balancer(backends=[(server.host, server.port)], connect_timeout="1s", query_wait_timeout="3s")
@@ -327,7 +332,7 @@ def test_connect_timeout(make_balancer, cluster, dbname):
                 client.send(fe.query("SELECT 1"))
                 messages = client.receive_until(b"E")
             assert messages[-1].sqlstate[:2] in ("08", "57", "53")
-        assert time.monotonic() - began < 6
+        assert time.monotonic() - began < limit
 
 
 def test_database_and_role_errors_are_the_servers_own(balancer, cluster):
@@ -355,7 +360,8 @@ def test_servers_own_connection_limit(make_balancer, cluster, dbname):
 
 @pytest.mark.pooler_only
 @pytest.mark.parametrize("limited", ["ROLE limited", "DATABASE"])
-def test_what_is_idle_is_in_the_way_of_no_limit(make_balancer, cluster, dbname, limited):
+@speed_limit(5)
+def test_what_is_idle_is_in_the_way_of_no_limit(make_balancer, cluster, dbname, limited, limit):
     """Of a role's connections in other databases, or a database's to other roles, whichever worker has them."""
     balancer = make_balancer(num_init_children=2)
     first, then = ((dbname, "limited"), ("postgres", "limited")) if "ROLE" in limited else ((dbname, "app"), (dbname, "other"))
@@ -366,7 +372,7 @@ def test_what_is_idle_is_in_the_way_of_no_limit(make_balancer, cluster, dbname, 
             began = time.monotonic()
             with connected(balancer, *who) as client:
                 assert client.value("SELECT 1") == "1"
-            assert time.monotonic() - began < 5
+            assert time.monotonic() - began < limit
     finally:
         balancer.stop()
         cluster.primary.query("DROP ROLE limited")
@@ -374,7 +380,8 @@ def test_what_is_idle_is_in_the_way_of_no_limit(make_balancer, cluster, dbname, 
 
 @pytest.mark.pooler_only
 @pytest.mark.parametrize("statement", ["SELECT nextval('numbers')", "SET app.owner = 'first'"], ids=["kept for its numbers", "does not suit"])
-def test_the_only_connection_that_the_server_allows_serves_everybody(make_balancer, cluster, dbname, statement):
+@speed_limit(3)
+def test_the_only_connection_that_the_server_allows_serves_everybody(make_balancer, cluster, dbname, statement, limit):
     """Although there is room for more here, and another database has an idle one."""
     balancer = make_balancer(num_init_children=1)
     cluster.primary.query("CREATE SEQUENCE numbers", dbname=dbname, user="app")
@@ -384,4 +391,4 @@ def test_the_only_connection_that_the_server_allows_serves_everybody(make_balanc
         one.rows(statement)
         began = time.monotonic()
         two.rows("SELECT 1")
-        assert time.monotonic() - began < 3
+        assert time.monotonic() - began < limit

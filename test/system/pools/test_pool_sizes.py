@@ -348,21 +348,26 @@ def test_one_connection_serves_two_workers_evenly(make_bouncer, cluster, dbname)
 @pytest.mark.long
 @pytest.mark.timed
 def test_greedy_clients_do_not_slow_another_user(make_bouncer, cluster, dbname):
+    """The load slows direct clients too. So each round compares the pooler's clients with direct ones that run at the same time."""
     bouncer = make_bouncer(pool_mode="transaction", max_client_conn=300, users="other = pool_size=2")
 
-    def p99(sessions):
-        with load(sessions, "SELECT pg_sleep(0.002)") as durations:
-            cluster.primary.query("SELECT pg_sleep(5)")
+    def p99(durations):
         return statistics.quantiles([each for own in durations for each in own], n=100)[98]
+
+    def slowdown():
+        with load(light + direct, "SELECT pg_sleep(0.002)") as durations:
+            cluster.primary.query("SELECT pg_sleep(5)")
+        return p99(durations[:2]) / p99(durations[2:])
 
     with contextlib.ExitStack() as stack:
         light = [stack.enter_context(connected(bouncer, dbname, "other")) for _ in range(2)]
+        direct = [stack.enter_context(connected(cluster.primary, dbname, "other")) for _ in range(2)]
         greedy = [stack.enter_context(connected(bouncer, dbname)) for _ in range(200)]
         alone, beside = [], []
         for _ in range(3):
-            alone.append(p99(light))
+            alone.append(slowdown())
             with load(greedy, "SELECT pg_sleep(0.2)"):
-                beside.append(p99(light))
-    print(f"p99 alone {statistics.median(alone) * 1000:.2f} ms, beside 200 greedy clients {statistics.median(beside) * 1000:.2f} ms")
+                beside.append(slowdown())
+    print(f"p99 as a multiple of the direct clients': alone {alone}, beside 200 greedy clients {beside}")
     assert bouncer.log_text().count("new connection to server") <= 2 * 22  # the sizes of the two pools
     assert statistics.median(beside) <= 1.2 * statistics.median(alone)

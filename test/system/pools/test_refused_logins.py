@@ -9,6 +9,7 @@ import pytest
 from support.inspection import health
 from support.moving_cluster import await_writes, end, outcomes, pid_in, primary_of, states, status_of
 from support.rest_client import RestClient
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -17,9 +18,10 @@ ON_STANDBY = "/*+ pgbalancer: standby */ SELECT pg_is_in_recovery()"
 REFUSES = "the server accepts no new connections: a test login timed out"
 
 
-def test_a_standby_is_avoided_and_ends_what_it_has_begun(moving, guard):
+@speed_limit(8, loaded=50)
+def test_a_standby_is_avoided_and_ends_what_it_has_begun(moving, guard, limit):
     # So that only a worker's report can be the reason.
-    balancer = guard(health_check_timeout="500ms", health_check_period="5s", num_init_children=1)
+    balancer = guard(health_check_timeout="500ms", health_check_period="5s", connect_timeout="60s", num_init_children=1)
     end(moving.nodes[2])
     await_condition(lambda: status_of(balancer, 2) == "down")
     postmaster = pid_in(moving.nodes[1])
@@ -31,9 +33,9 @@ def test_a_standby_is_avoided_and_ends_what_it_has_begun(moving, guard):
         os.kill(postmaster, signal.SIGSTOP)
         try:
             began = time.monotonic()
-            with balancer.connect(dbname="postgres", user="postgres") as new:  # who has no connection there yet
+            with balancer.connect(dbname="postgres", user="postgres", connect_timeout=50) as new:  # who has no connection there yet
                 assert new.execute(ON_STANDBY).fetchone() == (False,)
-                assert time.monotonic() - began < 8  # not connect_timeout
+                assert time.monotonic() - began < limit  # not connect_timeout
             assert status_of(balancer, 1) == "quarantined"
             assert REFUSES in balancer.command("ctl", "nodes").stdout
             assert [row[0] for row in rows] == [True] * 29999

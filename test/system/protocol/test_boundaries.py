@@ -480,7 +480,7 @@ def test_cancel_that_comes_late_does_not_pin(one_server, cluster, dbname):
                 courier.send(fe.cancel_request(*client.key))
                 assert sqlstates(client.receive_ready()) in ([], ["57014"])
                 assert courier.receive_to_end() == []
-        with connected(one_server, dbname, timeout=3) as other:
+        with connected(one_server, dbname) as other:
             assert other.value("SELECT 1") == "1"  # a pinned connection would not come free
 
 

@@ -18,7 +18,8 @@ from support import processes
 from support.fake_server import FaultyServer, ScriptedServer, accept_login, read_message
 from support.paths import is_sanitized
 from support.raw_client import ConnectionClosed, RawClient, connected
-from support.waiting import await_condition
+from support.speed_limits import speed_limit
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -62,7 +63,7 @@ def calm(module_balancer, dbname):
 
     bystander = Bystander(balancer, dbname)
     bystander.start()
-    time.sleep(0.05)
+    await_condition(lambda: bystander.answers, what="the bystander is served")
     before, memory = descriptors(), balancer.user_memory_bytes()
     yield balancer
     await_condition(lambda: descriptors() <= before + 2 * 4, what="descriptors are closed")
@@ -315,15 +316,22 @@ def test_deeply_nested_statements(calm, dbname):
                 assert client.value("SELECT 1") == "1"
 
 
-def test_nested_comments_keep_the_server_busy_not_the_worker(calm, dbname):
+@speed_limit(0.2)
+def test_nested_comments_keep_the_server_busy_not_the_worker(calm, dbname, limit):
     """PostgreSQL's scanner takes quadratic time for them; the bystander on the same worker must not wait for that."""
     depth = 6000
+
+    def worker_seconds() -> float:
+        return sum(map(processes.cpu_seconds, calm.worker_pids()))
+
     with connected(calm, dbname) as slow, connected(calm, dbname) as other:
+        used = worker_seconds()
         slow.send(fe.query("SELECT " + "/*" * depth + "*/" * depth + "1"))
         began = time.monotonic()
         assert other.value("SELECT 2") == "2"
-        assert time.monotonic() - began < 0.2
+        assert time.monotonic() - began < limit
         assert slow.receive_ready()[1].values == [b"1"]
+        assert worker_seconds() - used < 0.2 * PATIENCE
 
 
 def test_statement_texts_of_all_kinds(calm, dbname):

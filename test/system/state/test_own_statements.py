@@ -93,6 +93,7 @@ def test_at_most_one_own_statement_for_a_hundred(session_directory, logged, work
         logs = ServerLogs(logged, application.dbname)
         sent = application.run(4 if workload.is_copy else 20 // len(workload.statements))
         texts = logs.statements()
+        assert logs.connections() <= workload.connections
     assert sum(map(application.has_sent, texts)) >= sent, "the logs lack statements of the application"
     own = [text for text in texts if not application.has_sent(text) and not is_replayed_set(text)]
     if workload is workloads.SERIAL:

@@ -12,6 +12,7 @@ from support import frontend as fe
 from support.comparison import hold, kinds, on_server, query, say
 from support.paths import postgres_major
 from support.raw_client import RawClient, connected
+from support.speed_limits import speed_limit
 
 STARTED = {
     "a": {"application_name": "app a", "search_path": "path_a, public", "DateStyle": "German", "work_mem": "7MB"},
@@ -410,7 +411,10 @@ def test_session_mode_reuses_a_connection_for_the_same_settings_only(make_balanc
     ids=lambda parameters: ", ".join(f"{name}={value}" for name, value in parameters.items()),
 )  # fmt: skip
 @pytest.mark.parametrize("company", [False, True])
-def test_session_mode_reports_wrong_startup_settings_with_the_servers_words(session_balancer, cluster, dbname, raw, parameters, company):
+@speed_limit(5)
+def test_session_mode_reports_wrong_startup_settings_with_the_servers_words(
+    session_balancer, cluster, dbname, raw, parameters, company, limit
+):
     if company:  # there is a connection with other settings, and one with none
         raw(session_balancer, work_mem="3MB").rows("SELECT 1")
         raw(session_balancer).rows("SELECT 1")
@@ -420,6 +424,6 @@ def test_session_mode_reports_wrong_startup_settings_with_the_servers_words(sess
         with RawClient(server) as client:
             replies.append([m.comparable for m in client.start(dbname, **parameters) if m.kind == b"E"])
     assert replies[1] == replies[0] and replies[0]
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - began < limit
     with connected(session_balancer, dbname) as client:
         assert client.value("SELECT 1") == "1"

@@ -12,6 +12,7 @@ import pytest
 from support import processes
 from support.lab.switch import VIRTUAL_ADDRESS
 from support.lab.verdict import check_addresses
+from support.speed_limits import ALONE
 from support.waiting import await_condition
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(120)]
@@ -42,7 +43,7 @@ def await_agreement(hosts):
     await_condition(opinions, 20, "they agree")
 
 
-@pytest.mark.parametrize("timed", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("timed", [False, pytest.param(True, marks=ALONE)])
 def test_the_leader_has_the_address_until_it_stops_or_hangs(laboratory, timed):
     lab = laboratory(3, 1, synchronous=False, listen_addresses=f"localhost, {VIRTUAL_ADDRESS}")  # which is nowhere yet
     first = lab.await_leader()

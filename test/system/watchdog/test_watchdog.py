@@ -10,6 +10,7 @@ import psycopg
 import pytest
 
 from support.lab.switch import VIRTUAL_ADDRESS
+from support.speed_limits import speed_limit
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -32,7 +33,8 @@ def await_served(lab, deadline: float = 20) -> float:
     return time.monotonic()
 
 
-def test_another_machine_takes_the_address_of_one_that_lost_its_power(laboratory):
+@speed_limit(10)
+def test_another_machine_takes_the_address_of_one_that_lost_its_power(laboratory, limit):
     """A client of the third machine notices nothing."""
     lab = laboratory(3)
     lab.lead(2)
@@ -42,7 +44,7 @@ def test_another_machine_takes_the_address_of_one_that_lost_its_power(laboratory
         lab.hosts[2].lose_power()
         lost = time.monotonic()
         assert lab.await_leader(0, 1) != 2
-        assert await_served(lab) - lost < 10  # 3 s on an idle machine
+        assert await_served(lab) - lost < limit  # 3 s on an idle machine
         writers.await_success(0, 1)
         lab.hosts[2].power_up()
         writers.await_success()
@@ -72,6 +74,7 @@ def test_a_machine_that_is_cut_off_with_the_address_and_the_primary_writes_no_mo
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_a_new_leader_has_the_address_within_four_seconds(laboratory):
     """The median of five; printed with -s."""
     lab = laboratory(3)

@@ -14,7 +14,8 @@ from support import processes
 from support.peers import Peers
 from support.postgres import PostgresCluster
 from support.raw_client import RawClient, cancel, connected
-from support.waiting import await_condition
+from support.speed_limits import speed_limit
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -90,12 +91,13 @@ def test_reads_see_what_was_acknowledged_anywhere(clients):
     assert roles >= {"primary"}
 
 
-def test_standbys_are_read_again_soon_after_a_write(clients):
+@speed_limit(3)
+def test_standbys_are_read_again_soon_after_a_write(clients, limit):
     clients[0].execute(f"INSERT INTO written VALUES ({next(_numbers)})")
     began = time.monotonic()
     for client in clients:
         await_standby_reads(client)
-    assert time.monotonic() - began < 3
+    assert time.monotonic() - began < limit
 
 
 def test_reads_stay_fresh_while_another_member_keeps_writing(peers, clients):
@@ -123,17 +125,20 @@ def test_reads_stay_fresh_while_another_member_keeps_writing(peers, clients):
         thread.join()
 
 
-def test_the_first_commit_after_a_pause_hardly_waits(clients):
+@speed_limit(0.05)
+def test_the_first_commit_after_a_pause_hardly_waits(clients, limit):
     taken = []
     for _ in range(15):
         await_standby_reads(clients[0])
         began = time.monotonic()
         clients[1].execute(f"INSERT INTO written VALUES ({next(_numbers)})")
         taken.append(time.monotonic() - began)
-    assert sorted(taken)[7] < 0.05, taken
+    assert min(taken) < 0.25 * PATIENCE, "a commit that waits for its promise to expire takes at least 360 ms"
+    assert sorted(taken)[7] < limit, taken
 
 
-def test_a_cancel_request_reaches_its_session(peers, trio):
+@speed_limit(1)
+def test_a_cancel_request_reaches_its_session(peers, trio, limit):
     """Whichever member receives it, as behind an address that has moved."""
     sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     for number in range(3):
@@ -144,7 +149,7 @@ def test_a_cancel_request_reaches_its_session(peers, trio):
             await_condition(lambda: any(server.scalar(sleeps) for server in trio.servers), what="the statement runs")
             began = time.monotonic()
             cancel(peers.balancers[(number + 1) % 3], client.key)
-            assert time.monotonic() - began < 1, "nobody waits for an answer"
+            assert time.monotonic() - began < limit, "nobody waits for an answer"
             reply = client.receive_ready()
             assert [m.sqlstate for m in reply if m.kind == b"E"] == ["57014"]
             assert client.value("SELECT 1") == "1"

@@ -103,13 +103,21 @@ CONTRADICTIONS = {
 
 
 @pytest.mark.parametrize("requests", CONTRADICTIONS.values(), ids=CONTRADICTIONS)
-def test_two_operators_contradict_each_other(laboratory, requests):
-    """At two machines in the same moment: one is done, and the other is refused, with the reason."""
-    lab = laboratory(3, restart_command=installed("restart_command"))
+def test_two_operators_contradict_each_other(laboratory, requests, tmp_path):
+    """At two machines in the same moment: one is done, and the other is refused, with the reason.
+
+    Until both have their answers, a file holds up the commands, and a transaction holds up the switchover.
+    """
+    gate = tmp_path / "open"
+    commands = {name: f"until [ -e {gate} ]; do sleep 0.05; done; {installed(name)}" for name in ("restart_command", "recovery_command")}
+    lab = laboratory(3, switchover_drain_timeout="60s", **commands)
     with lab.writing() as writers, ThreadPoolExecutor() as operators:
         writers.await_success()
-        asked = [operators.submit(lab.balancers[station].command, "ctl", *what) for station, what in enumerate(requests, 1)]
-        answers = [answer.result() for answer in asked]
+        with lab.balancers[0].connect(dbname="postgres") as client, client.transaction():
+            client.execute("SELECT txid_current()")
+            asked = [operators.submit(lab.balancers[station].command, "ctl", *what) for station, what in enumerate(requests, 1)]
+            answers = [answer.result() for answer in asked]
+        gate.touch()
         assert sorted(answer.returncode for answer in answers) == [0, 1], answers
         refused = next(answer for answer in answers if answer.returncode != 0)
         # Once the first operation has taken the node out, the refusal names that.
