@@ -644,27 +644,28 @@ void RequestHandler::conclude(Requester &requester, uint64_t tag, const Outcome 
 }
 
 void RequestHandler::on_settled() {
+    const std::optional<WatchdogClient::Gaps> gaps = watchdog_->gaps();
     std::vector<AwaitedAgreement> settled;
     std::erase_if(awaiting_agreement_, [&](AwaitedAgreement &request) {
         const auto status = watchdog_->status_of(request.change);
         if (status == WatchdogClient::ChangeStatus::lost) {
             request.outcome =
                 unavailable("this pgbalancer is no longer the leader; check whether the request took effect");
-        } else if (status == WatchdogClient::ChangeStatus::pending) {
+        } else if (status == WatchdogClient::ChangeStatus::pending || (request.configures && !gaps)) {
             if (monotonic_now() < request.deadline) {
                 return false;
             }
             request.outcome.code = AnswerCode::unavailable;
             request.outcome.message += "; but not every pgbalancer has applied the change yet";
-        } else if (const auto gaps = watchdog_->gaps(); request.configures && !gaps.text.empty()) {
-            request.outcome.code = gaps.may_have_clients ? AnswerCode::unavailable : request.outcome.code;
-            request.outcome.message = fmt::format("the change was accepted, but {}", gaps.text);
+        } else if (request.configures && !gaps->text.empty()) {
+            request.outcome.code = gaps->may_have_clients ? AnswerCode::unavailable : request.outcome.code;
+            request.outcome.message = fmt::format("the change was accepted, but {}", gaps->text);
         }
         settled.push_back(request);
         return true;
     });
-    if (!awaiting_agreement_.empty() && !agreement_timer_.pending()) {
-        agreement_timer_.arm<&RequestHandler::on_settled>(loop_, kAgreementTimeout, this);
+    if (!awaiting_agreement_.empty() && (!gaps || !agreement_timer_.pending())) {
+        agreement_timer_.arm<&RequestHandler::on_settled>(loop_, gaps ? kAgreementTimeout : kPollInterval, this);
     }
     for (const AwaitedAgreement &request : settled) {
         answer(*request.requester, request.tag, request.outcome);

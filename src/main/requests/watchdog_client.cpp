@@ -160,14 +160,18 @@ bool WatchdogClient::is_majority(const std::function<bool(const PeerVotesShm &)>
     return is_lost_by_majority(votes, parts_.config.failover_require_consensus);
 }
 
-WatchdogClient::Gaps WatchdogClient::gaps() const {
+std::optional<WatchdogClient::Gaps> WatchdogClient::gaps() const {
+    const WatchdogReport report = read_watchdog(shared_, true);
+    if (report.peers.empty()) {
+        return std::nullopt;
+    }
     // A later request may have changed the parameters again, and the peers still have time to apply that change.
     const uint64_t revision =
         agreed_.has("parameters") ? std::min(agreed_.revisions.at("parameters"), settled_revision_) : 0;
     std::vector<std::pair<int, std::string>> reasons;
     std::string text;
     bool may_have_clients = false;
-    for (const PeerReport &peer : read_watchdog(shared_, true).peers) {
+    for (const PeerReport &peer : report.peers) {
         if (const std::string_view why = why_not_applied(peer, revision); peer.number != self() && !why.empty()) {
             text +=
                 fmt::format("{}pgbalancer {} ({})", text.empty() ? "" : ", ", peer.number, peer.view.hostname.view());
@@ -176,14 +180,15 @@ WatchdogClient::Gaps WatchdogClient::gaps() const {
         }
     }
     if (reasons.size() <= 1) {
-        return {reasons.empty() ? "" : fmt::format("{} has not applied the change: {}", text, reasons.front().second),
-                may_have_clients};
+        return Gaps{reasons.empty() ? ""
+                                    : fmt::format("{} has not applied the change: {}", text, reasons.front().second),
+                    may_have_clients};
     }
     text += " have not applied the change"; // all names come first, because a long answer is truncated
     for (const auto &[number, why] : reasons) {
         text += fmt::format("; pgbalancer {}: {}", number, why);
     }
-    return {text, may_have_clients};
+    return Gaps{text, may_have_clients};
 }
 
 void WatchdogClient::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }

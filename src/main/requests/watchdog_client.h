@@ -143,7 +143,7 @@ class WatchdogClient {
         std::string text;
         bool may_have_clients = false; // not all of them are shut down
     };
-    Gaps gaps() const;
+    std::optional<Gaps> gaps() const; // nullopt while the watchdog is writing its view
     // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
     void begin_hold();
     // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.
