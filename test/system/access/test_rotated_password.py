@@ -127,7 +127,7 @@ def test_a_new_client_that_moves_to_another_worker_gets_the_new_defaults(make_ba
         return stack.enter_context(balancer.connect(dbname=dbname, user="returning_user"))
 
     first, second = balancer.worker_pids()
-    with left_out(second):
+    with processes.stopped(second):
         old = [connect() for _ in range(3)]
         for statement in "BEGIN; SELECT txid_current()", "COMMIT":
             for session in old:

@@ -441,6 +441,7 @@ def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(session
         migration.rows("SELECT pg_advisory_lock(1)")
         migration.rows(f"CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $${sets}$$")
         await_condition(is_held_up, what="another connection reads the catalog")
+        assert watched.reader.value(ask) == ""  # only a database in use gets its query repeated
         for _ in range(3):
             writer.rows(WRITE)
         assert (writer.value(ask), watched.reader.value(ask)) == ("yes", "")
