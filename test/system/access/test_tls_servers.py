@@ -99,7 +99,7 @@ def test_auth_query_uses_the_certificates_in_the_home_directory(make, server, tm
     files = tmp_path / ".postgresql"
     files.mkdir()
     balancer = make(backend_sslmode="require", environment={"HOME": str(tmp_path)}, secrets=[], client_auth_method="password",
-                    connect_timeout="1s", auth_user="postgres",
+                    connect_timeout=None if trusts_server else "1s", auth_user="postgres",
                     auth_query="SELECT $1::text, client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
     certificate, key = server.authority.sign("postgres")
     shutil.copy(key, files / "postgresql.key")

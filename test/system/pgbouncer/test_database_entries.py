@@ -11,6 +11,7 @@ import pytest
 from support import frontend as fe
 from support.backend import sqlstates
 from support.endpoints import give_own_addresses
+from support.inspection import ctl
 from support.name_server import NameServer, may_mount
 from support.ports import free_port
 from support.postgres import PostgresCluster
@@ -85,10 +86,11 @@ def test_a_changed_list_of_hosts_begins_at_its_first_host(make_bouncer, cluster)
 
 def test_a_server_that_is_down_gives_an_error_and_delays_no_other(make_balancer, dbname):
     entries = {"database_name0": "gone", "database_hostname0": "127.0.0.1", "database_port0": free_port(), "database_name1": "*"}
-    balancer = make_balancer(connect_timeout="500ms", **entries)
+    balancer = make_balancer(connect_timeout="1min", **entries)
     with concurrent.futures.ThreadPoolExecutor(1) as thread:
         failing = thread.submit(balancer.connect, dbname="gone")
-        assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
+        assert balancer.query("SELECT 1", dbname=dbname) == [(1,)] and not failing.done()
+        ctl(balancer, "set", "connect_timeout=500ms")
         with pytest.raises(psycopg.OperationalError, match="Connection refused"):
             failing.result()
 

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from support import frontend
+from support.inspection import ctl
 from support.paths import postgres_program
 from support.raw_client import RawClient
 
@@ -44,8 +45,9 @@ def test_the_first_statement_waits_and_gets_the_startup_settings(make_balancer, 
 
 
 def test_other_users_and_refused_administrators_still_wait(make_balancer, raw):
-    balancer = make_balancer(num_init_children=1, max_pool=2, query_wait_timeout="1s")
+    balancer = make_balancer(num_init_children=1, max_pool=2)
     fill(balancer, raw)
+    ctl(balancer, "set", "query_wait_timeout=1s")
     for user, database in ("app", "postgres"), ("postgres", "no_such_database"):
         with RawClient(balancer) as client:
             assert client.start(database, user)[-1].kind == b"E"

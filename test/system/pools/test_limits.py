@@ -8,6 +8,7 @@ import pytest
 from support import frontend as fe
 from support.balancer import PgBalancer
 from support.fake_server import ScriptedServer
+from support.inspection import ctl
 from support.postgres import PostgresCluster
 from support.raw_client import RawClient, connected
 from support.speed_limits import speed_limit
@@ -145,10 +146,11 @@ def test_query_wait_timeout(make_balancer, dbname, limit):
 
 def test_a_statement_that_times_out_is_not_taken_for_an_earlier_begin(make_balancer, dbname):
     """The client's previous unnamed statement was BEGIN. The refused batch replaces that statement, so it opens no transaction."""
-    balancer = make_balancer(num_init_children=1, max_pool=1, query_wait_timeout="200ms")
+    balancer = make_balancer(num_init_children=1, max_pool=1)
     with connected(balancer, dbname) as client, connected(balancer, dbname) as holder:
         client.ask(fe.extended("BEGIN"), fe.parse("end", "COMMIT"), fe.bind("", "end"), fe.execute(), fe.sync())
         holder.query("BEGIN; SELECT txid_current()")
+        ctl(balancer, "set", "query_wait_timeout=200ms")
         error, ready = client.ask(fe.extended("SELECT 1"), fe.sync())
         assert (error.sqlstate, ready.status) == ("53300", "I")
 

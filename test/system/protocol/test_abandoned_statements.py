@@ -6,6 +6,7 @@ import struct
 import pytest
 
 from support import frontend as fe
+from support.inspection import ctl
 from support.raw_client import connected
 from support.waiting import await_condition
 
@@ -108,12 +109,13 @@ def test_the_server_process_of_a_vanished_client_is_shown(balancer, dbname, proc
 
 
 def test_a_parse_waits_while_the_only_slot_is_closing(make_balancer, cluster, dbname, processes):
-    balancer = make_balancer(num_init_children=1, max_pool=1, query_wait_timeout="200ms")
+    balancer = make_balancer(num_init_children=1, max_pool=1)
     with connected(balancer, dbname) as other, cluster.primary.connect(dbname=dbname) as blocker:
         blocker.execute("BEGIN; LOCK items")
         with connected(balancer, dbname) as client:
             client.send(fe.query(SLOWLY))
             await_condition(lambda: SLOWLY in processes())
+            ctl(balancer, "set", "query_wait_timeout=200ms")
             reset(client)
         await_condition(lambda: other.ask(fe.query("SHOW POOL_PROCESSES"))[1].values.count(b"closing"))
         error, ready = other.ask(fe.parse("s", "SELECT 1"), fe.sync())

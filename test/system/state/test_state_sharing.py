@@ -469,10 +469,11 @@ def test_a_short_probe_does_not_end_the_refusal_of_the_whole_probe(make_balancer
 
 
 def test_a_timeout_of_a_pooler_behind_is_no_refusal(make_bouncer, raw, dbname):
-    behind = make_bouncer(oracle=True, pool_mode="session", default_pool_size=1, query_wait_timeout=0.5)
+    behind = make_bouncer(oracle=True, pool_mode="session", default_pool_size=1)
     bouncer = make_bouncer(f"{dbname} = host={behind.host} port={behind.port}", pool_mode="transaction", default_pool_size=1, workers=1)
     with connected(behind, dbname) as blocker, ThreadPoolExecutor() as threads:
         blocker.rows("SELECT 1")
+        behind.reload(query_wait_timeout=0.5)
         login = threads.submit(raw, bouncer, options="-c work_mem=7MB")
         behind.await_log("query_wait_timeout")
         blocker.close()
