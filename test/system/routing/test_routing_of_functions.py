@@ -100,7 +100,7 @@ def test_a_cast_that_is_bound_to_its_node_needs_the_primary(session_directory, p
 # By function: its arguments, and a body that opens the cursor "c".
 CURSORS = {
     "declared": ("", "DECLARE c refcursor := 'c'; BEGIN OPEN c FOR TABLE plain; RETURN c; END"),
-    "bound": ("", "DECLARE c CURSOR FOR TABLE plain; BEGIN IF true THEN OPEN c; END IF; RETURN 'c'; END"),
+    "bound": ("", "DECLARE c CURSOR FOR TABLE plain; BEGIN c := 'c'; IF true THEN OPEN c; END IF; RETURN 'c'; END"),
     "passed": ("refcursor DEFAULT 'c'", "BEGIN OPEN $1 FOR TABLE plain; RETURN $1; END"),
     "nested": ("", "BEGIN RETURN declared(); END"),
 }

@@ -227,6 +227,8 @@ def test_position_queries_are_limited_and_end_with_the_reads(trio, start):
     trio.primary.query("ALTER ROLE health RESET log_statement")
 
 
+@pytest.mark.long
+@pytest.mark.timed
 def test_position_queries_are_rare_while_no_read_uses_the_written_table(trio, start):
     def queries_in_a_second(table: str) -> int:
         before, end = trio.primary.log_text().count("execute pgbalancer_inserted"), time.monotonic() + 1

@@ -21,7 +21,7 @@ import pytest
 from support import processes
 from support.examples import code_blocks, translated
 from support.lab import namespaces
-from support.paths import ROOT, pgbalancer_binary, postgres_major, postgres_program
+from support.paths import ROOT, pgbalancer_binary, postgres_bindir, postgres_major, postgres_program
 from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -87,7 +87,9 @@ chmod +x /etc/init.d/pgbalancer
 built_in=$(pgbalancer --help | grep -o '/[^ ]*/pgbalancer.conf' | head -n 1 | xargs dirname)
 [ "$built_in" = /etc/pgbalancer ] || { rm -rf "$built_in"; mkdir -p "${built_in%/*}"; ln -s /etc/pgbalancer "$built_in"; }
 """
-INSTALL_POSTGRES = """
+# A PostgreSQL that was only unpacked gets the place of an installed one.
+INSTALL_POSTGRES = f"""
+[ -d /usr/lib/postgresql/{postgres_major()} ] || ln -s {postgres_bindir().resolve().parent} /usr/lib/postgresql/{postgres_major()}
 install -d -o postgres -g postgres /var/lib/postgresql /run/postgresql
 pg_createcluster 15 main --locale C.UTF-8 -o listen_addresses='*' -o ssl=off \\
     -o shared_buffers=16MB -o fsync=off -o password_encryption=scram-sha-256 -- --no-sync --wal-segsize=1
