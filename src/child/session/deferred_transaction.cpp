@@ -22,6 +22,7 @@ void DeferredTransaction::begin(PreparedStatementRef with, uint16_t primary_loss
     queried_ = false;
     read_nodes_ = 0;
     primary_losses_ = primary_losses;
+    lost_reads_before_upgrade_ = false;
     lost_primary_ = -1;
     begin_ = std::move(with);
 }
@@ -230,15 +231,22 @@ void DeferredTransaction::fail_on_server(Session &session) {
     });
 }
 
-// Loses the transaction if the new primary may lack a commit that the transaction has read. A write that follows from
-// such a read would otherwise be committed. Called before a message is handled.
+// Whether the new primary may lack a commit that the transaction has read.
+bool DeferredTransaction::has_lost_reads(const Topology &nodes) const {
+    return lost_reads_before_upgrade_ || (read_nodes_ & nodes.nodes_ahead_since(primary_losses_)) != 0;
+}
+
+// Loses a transaction that has lost reads. A write that follows from such a read would otherwise be committed. Called
+// before a message is handled.
 void DeferredTransaction::check_reads(Session &session) {
     if (session.node_choice.is_read()) {
         return; // the running read ends first
     }
     const Topology &nodes = session.worker.topology();
-    const NodeBits ahead = nodes.nodes_ahead_since(std::exchange(primary_losses_, nodes.primary_losses()));
-    if (!begin_ || (read_nodes_ & ahead) == 0) {
+    const bool is_lost = begin_ && has_lost_reads(nodes);
+    primary_losses_ = nodes.primary_losses();
+    lost_reads_before_upgrade_ = false;
+    if (!is_lost) {
         return;
     }
     session.end_lease(Session::LeaseEnd::abandoned); // the message may have waited for the new primary
@@ -268,13 +276,11 @@ void DeferredTransaction::carry(StateArchive &archive, Session &session) {
         keep_rest_of_result(std::string(rest));
     }
     const Topology &nodes = session.worker.topology();
-    const bool has_lost_reads =
-        archive.value(7, !none() && (read_nodes_ & nodes.nodes_ahead_since(primary_losses_)) != 0);
+    const bool lost_reads = archive.value(7, !none() && has_lost_reads(nodes));
     if (archive.is_restoring()) { // nodes may have other indexes now, and each worker has its own count
-        constexpr int kLossesOfAll =
-            2; // after so many, every node counts as ahead, so check_reads() fails the transaction
         read_nodes_ = queried_ ? kAllNodeBits : NodeBits{0};
-        primary_losses_ = static_cast<uint16_t>(nodes.primary_losses() - (has_lost_reads ? kLossesOfAll : 0));
+        primary_losses_ = nodes.primary_losses();
+        lost_reads_before_upgrade_ = lost_reads;
     }
     archive.require(begin_ || !deferred());
 }

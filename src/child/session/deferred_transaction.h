@@ -73,7 +73,9 @@ class DeferredTransaction {
     // Notes that the node has answered a request of the transaction.
     void note_answer_of(int node) { read_nodes_ |= queried_ ? bit_of_node(node) : NodeBits{0}; }
     // Whether a primary was lost since the transaction began, or since check_reads().
-    bool must_check_reads(const Topology &nodes) const { return !none() && primary_losses_ != nodes.primary_losses(); }
+    bool must_check_reads(const Topology &nodes) const {
+        return !none() && (primary_losses_ != nodes.primary_losses() || lost_reads_before_upgrade_);
+    }
 
     // Null unless a statement that sets locally has been routed to a standby.
     LocalSettings *local_settings() const { return kept_ && kept_->local ? &*kept_->local : nullptr; }
@@ -137,6 +139,7 @@ class DeferredTransaction {
     };
     Kept &make_kept();
     void drop_rest_of_result();
+    bool has_lost_reads(const Topology &nodes) const;
     bool has_savepoint() const { return begin_ && local_settings() != nullptr && local_settings()->has_savepoint(); }
 
     PreparedStatementRef begin_;
@@ -147,6 +150,7 @@ class DeferredTransaction {
     State state_ = State::none;
     bool queried_ = false;
     bool bound_ = false;
+    bool lost_reads_before_upgrade_ = false; // the former program had not called check_reads() yet
 };
 
 } // namespace pgbalancer
