@@ -78,12 +78,17 @@ std::string of_pgbalancers(const RunningOperation &op, int node) {
     return fmt::format("a.pid IN ({}) OR {}", pids, op.config.use_watchdog ? kFromPgbalancerHost : "false");
 }
 
-// Whether transactions are open, but none has lasted for switchover_drain_timeout yet.
-bool has_only_recent_transactions(RunningOperation &op, int node) {
-    const std::string open = of_pgbalancers(op, node);
-    const std::string old = fmt::format("({}) AND 1000 * (extract(epoch FROM clock_timestamp()) - {}) >= {}", open,
-                                        kTransactionStart, op.config.switchover_drain_timeout.count());
-    return query_transactions(op, node, old).empty() && !query_transactions(op, node, open).empty();
+// Returns those of the pgbalancers' transactions that have lasted for switchover_drain_timeout.
+Transactions query_overdue(RunningOperation &op, int node) {
+    return query_transactions(op, node,
+                              fmt::format("({}) AND 1000 * (extract(epoch FROM clock_timestamp()) - {}) >= {}",
+                                          of_pgbalancers(op, node), kTransactionStart,
+                                          op.config.switchover_drain_timeout.count()));
+}
+
+Transactions without(Transactions transactions, const Transactions &others) {
+    std::erase_if(transactions, [&](const OpenTransaction &one) { return includes_transaction(others, one); });
+    return transactions;
 }
 
 } // namespace
@@ -170,19 +175,25 @@ Status TransactionDrain::await_rest(const AwaitIdle &await_idle) {
     } else if (!old_.empty() && time > kTrialHoldTime && !await_idle(kTrialHoldTime)) {
         time -= kTrialHoldTime;
         const Transactions open = query_open();
-        const auto is_old = [&](const OpenTransaction &one) { return includes_transaction(old_, one); };
-        if (!open.empty() && std::ranges::all_of(open, is_old)) {
+        if (!open.empty() && without(open, old_).empty()) {
             return timeout_error(open);
         }
     }
     bool is_idle = await_idle(time);
-    // Work may pass the hold in the first half of that time (child/worker/stall_policy.h). It gets the whole timeout
-    // too.
-    if (!is_idle && has_only_recent_transactions(op_, node_)) {
-        is_idle = await_idle(op_.config.switchover_drain_timeout / 2);
+    Transactions overdue;
+    if (!is_idle) {
+        overdue = query_overdue(op_, node_);
+        terminated_ += terminates_ ? terminate_transactions(op_, node_, overdue) : 0;
+        // Work may pass the hold in the first half of that time (child/worker/stall_policy.h). It gets the whole
+        // timeout too, unless an overdue transaction cancels the operation anyway. Those in `old_` may bypass
+        // pgbalancer.
+        const bool may_succeed = terminates_ || without(overdue, old_).empty();
+        if (may_succeed && !without(query_open(), overdue).empty()) {
+            is_idle = await_idle(op_.config.switchover_drain_timeout / 2);
+        }
     }
     if (!is_idle && terminates_) {
-        terminated_ += terminate_transactions(op_, node_, query_open());
+        terminated_ += terminate_transactions(op_, node_, without(query_open(), overdue));
         is_idle = await_idle(kTerminateTime);
     }
     if (op_.reporter.must_stop()) {
