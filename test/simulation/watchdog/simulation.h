@@ -396,6 +396,25 @@ class Simulation {
     std::map<std::pair<int, int>, int64_t> last_arrival_;
 };
 
+// Whether all machines that are up know these voters.
+inline bool has_voters(Simulation &world, Voters voters) {
+    for (int i = 0; i < world.size(); i++) {
+        const WatchdogView view = world[i].view();
+        for (int j = 0; world[i].is_up() && j < world.size(); j++) {
+            if (view.peers[static_cast<size_t>(j)].voter != ((voters & voter(j)) != 0)) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+inline void log_only_if_shown() {
+    if (getenv("SIMULATION_SHOWS") == nullptr) {
+        (void)log_configure({.destination = LogDestination::standard_error, .file = {}, .level = LogLevel::fatal});
+    }
+}
+
 // ---- Machine ----
 
 inline SharedState Machine::make_shared() {
