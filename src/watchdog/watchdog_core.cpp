@@ -27,14 +27,17 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
     shm_.leads_until_us = 0;
     shm_.complied_revision = 0;
     shm_.address_free_us = kForEver;
-    if (const int64_t term = shm_.upgraded_in_term.exchange(-1); term >= 0) {
-        join_.follow_upgrade(static_cast<uint64_t>(term));
+    const int64_t led_term = shm_.upgraded_in_term.exchange(-1);
+    if (led_term >= 0) {
+        join_.follow_upgrade(static_cast<uint64_t>(led_term));
     }
     // The right to write that the previous process obtained stays valid, because the instance is the same.
     if (const int64_t until = shm_.writes_until_us; until > now_us_) {
         granted_us_ = std::min(until - kWriteMandateUs, now_us_);
-    } else if (std::popcount(saved_.planned) <= 2) {
-        join_.await_peers(); // this member may write alone, and only a peer can tell that its directory is an old copy
+    } else if (std::popcount(saved_.planned) <= 2 && led_term <= 0) {
+        // This member may write alone, and only a peer can tell that its directory is an old copy. A leader has used
+        // the directory until its upgrade, and its virtual address would expire during the wait.
+        join_.await_peers();
     }
 }
 
