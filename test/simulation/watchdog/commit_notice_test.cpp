@@ -439,3 +439,5 @@ TEST(reads_see_all_writes_in_simulated_clusters) {
     assert_string_equal(problems.c_str(), "");
     assert_true(told > 100 * count && read > 1'000 * count);
 }
+
+BEFORE_TESTS { log_only_if_shown(); }

@@ -115,6 +115,7 @@ class ModelEngine final : public Consensus {
         auto changed = members();
         std::erase_if(changed, [&](const Member &one) { return one.id == member.id; });
         changed.push_back(member);
+        heard_us_[member.id] = world_.now_us(); // C-Raft gives the vote only to a member that has just caught up
         change(std::move(changed), std::move(done));
     }
     void retire(uint64_t id, Done done) override {
@@ -159,6 +160,8 @@ class ModelEngine final : public Consensus {
             }
         } else if (now >= abstains_until_us_ && now >= timer_us_ && votes(self_)) {
             stand(false);
+        } else if (role_ == Role::candidate && by_order_ && now - asked_us_ >= timeout_us_ / 10) {
+            send_requests(); // as RaftIoGuard::ask_for_votes_again()
         }
     }
 
@@ -243,6 +246,11 @@ class ModelEngine final : public Consensus {
             disk_.vote = self_;
         }
         observer_.on_change();
+        send_requests();
+        win_if_chosen();
+    }
+    void send_requests() {
+        asked_us_ = world_.now_us();
         for (const Member &member : members()) {
             if (member.votes && member.id != self_) {
                 world_.send(member.id, {.kind = ModelMessage::Kind::ask_vote,
@@ -254,7 +262,6 @@ class ModelEngine final : public Consensus {
                                         .last_term = term_at(last_index())});
             }
         }
-        win_if_chosen();
     }
     void grant_if_current(const ModelMessage &message) {
         if (message.term < disk_.term) {
@@ -451,6 +458,7 @@ class ModelEngine final : public Consensus {
     uint64_t useless_ = 0;
     uint64_t commit_ = 0;
     int64_t timer_us_ = 0;
+    int64_t asked_us_ = 0;
     int64_t abstains_until_us_ = 0;
     bool trial_ = false;
     bool by_order_ = false;

@@ -8,6 +8,7 @@
 #pragma once
 
 #include "common/text.h"
+#include "main/address/address_policy.h"
 #include "simulation/watchdog/model_engine.h"
 #include "watchdog/watchdog_core.h"
 
@@ -30,18 +31,28 @@ inline int number_from(const char *name, int otherwise) {
 
 class Simulation;
 
+// What the supervisor tells the next program in an upgrade; see Inheritance.
+struct Bequest {
+    uint64_t led_term = 0;
+    int64_t led_until_us = 0;
+};
+
 // One machine: its disk, its shared memory, the supervisor, and the watchdog process while there is one.
 class Machine final : private Environment, private PeerNetwork, private ModelEngine::World {
   public:
     Machine(Simulation &simulation, int number, const Config &config);
 
     // The whole instance, or the watchdog process alone.
-    void start();
+    void start(std::optional<Bequest> bequest = std::nullopt);
     void start_process();
     void kill();
     void kill_process();
     void pause_until(int64_t time_us) { paused_until_us_ = time_us; }
     void leave();
+    // For an upgrade (simulated_upgrade.h). The machine stays up, and start() runs the next program.
+    void end_program();
+    int life() const { return life_; }
+    bool allows_upgrade() const { return !leaves_ && hold_ == 0; }
     // What was not written through is as it was.
     void lose_power() {
         kill();
@@ -89,7 +100,8 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     const std::string &state() const { return state_; }
     WatchdogCore &core() { return *core_; }
     bool ended_in_order() const { return ended_in_order_; }
-    int slow_ms = 5;           // for the supervisor to follow
+    int address_drops = 0; // how often the supervisor has decided to drop the address, which disconnects its clients
+    int slow_ms = 5;       // for the supervisor to follow
     bool stands_still = false; // the supervisor: it takes nothing over
     bool is_busy = false;      // with an operation for which others wait, while it leads
     int64_t wall_offset_us = 1'800'000'000 * kSecondUs;
@@ -142,6 +154,7 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
 
     void in_process(int64_t delay_us, std::function<void()> call);
     void tick();
+    void clear_memory();
     void adopt(const AgreedBody &body, const std::string &text);
     void promote();
     void hold_address();
@@ -162,6 +175,8 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     static SharedState make_shared();
     SharedState shared_;
     bool up_ = false;
+    bool is_between_programs_ = false;
+    bool leaves_ = false;
     int life_ = 0; // of the instance
     std::unique_ptr<WatchdogCore> core_;
     ModelEngine *engine_ = nullptr;
@@ -180,8 +195,9 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     uint64_t tag_ = 0;
     int64_t waits_until_us_ = 0; // for the answer to a proposal
     uint64_t ticket_ = 0;
-    int64_t address_until_us_ = 0; // by the time of all, as the next one
+    int64_t address_until_us_ = 0; // in the kernel, by the simulation's time
     int64_t address_set_us_ = 0;
+    int64_t inherited_until_us_ = 0; // until then, the former program's address waits for a new mandate
 };
 
 class Simulation {
@@ -213,6 +229,8 @@ class Simulation {
         }
     }
 
+    // A random number below `count`.
+    int pick(int count) { return static_cast<int>(chance() % static_cast<uint64_t>(count)); }
     int64_t now_us() const { return now_us_; }
     void after(int64_t delay_us, std::function<void()> call) {
         events_.push({now_us_ + std::max<int64_t>(delay_us, 0), ++order_, std::move(call)});
@@ -286,7 +304,7 @@ class Simulation {
             fprintf(stderr, "%.3f %s\n", static_cast<double>(now_us_) / 1e6, what.c_str());
         }
     }
-    void fail(const std::string &what) {
+    void note_problem(const std::string &what) {
         if (problem.empty()) {
             problem = std::to_string(now_us_ / kMs) + " ms: " + what;
         }
@@ -376,13 +394,13 @@ class Simulation {
             }
         }
         if (leaders > 1 && !has_two_clusters) {
-            fail("two lead");
+            note_problem("two lead");
         }
         if (addresses > 1 && !has_two_clusters) {
-            fail("two have the address");
+            note_problem("two have the address");
         }
         if (!writers.empty()) {
-            fail("after a promotion" + writers);
+            note_problem("after a promotion" + writers);
         }
     }
 
@@ -431,27 +449,44 @@ inline int64_t Machine::now_us() const {
     return clock_offset_us_ + static_cast<int64_t>(static_cast<double>(simulation_.now_us()) * clock_rate_);
 }
 
-inline void Machine::start() {
-    up_ = true;
-    life_++;
-    ended_in_order_ = false;
+inline void Machine::clear_memory() {
     told_ = {};
     state_.clear();
     primary_ = -1;
     hold_ = 0;
     hold_revision_ = 0;
     waits_until_us_ = 0;
-    WatchdogShm &shm = shared_.watchdog();
-    shm.writes_until_us = 0;
-    shm.leads_until_us = 0;
-    shm.hold_revision = 0;
-    shm.commit_notice.may_acknowledge_until_us = 0;
-    shm.commit_notice.quiet_until_us = 0;
+    leaves_ = false;
+    std::destroy_at(&shm());
+    std::construct_at(&shm());
+    shm().writes_until_us = 0;
+}
+
+inline void Machine::start(std::optional<Bequest> bequest) {
+    up_ = true;
+    is_between_programs_ = false;
+    life_++;
+    ended_in_order_ = false;
+    clear_memory();
+    shm().upgraded_in_term = bequest ? static_cast<int64_t>(bequest->led_term) : -1;
+    const int64_t led_until_us = bequest ? bequest->led_until_us : 0;
+    inherited_until_us_ = led_until_us == 0 ? 0 : led_until_us + std::chrono::microseconds(kAddressMaxLifetime).count();
+    shm().address_here = has_address();
     start_process();
     supervise();
 }
 
+inline void Machine::end_program() {
+    kill_process();
+    is_between_programs_ = true;
+    life_++;
+    clear_memory();
+}
+
 inline void Machine::start_process() {
+    if (is_between_programs_) {
+        return;
+    }
     process_++;
     ends_.reset();
     paused_until_us_ = 0;
@@ -480,6 +515,7 @@ inline void Machine::kill() {
 }
 
 inline void Machine::leave() {
+    leaves_ = true;
     in_process(0, [this] { core_->on_leave(); });
 }
 
@@ -691,20 +727,28 @@ inline void Machine::supervise() {
     });
 }
 
-// The kernel takes it away, or a supervisor that finds the time to.
+// As VirtualAddress::update(), but a supervisor may be slow to drop the address. The kernel then removes it.
 inline void Machine::hold_address() {
     WatchdogShm &shm = shared_.watchdog();
-    const int64_t now = simulation_.now_us();
-    const bool has = address_until_us_ > now;
-    if (now_us() < shm.leads_until_us && (has || now_us() >= shm.address_free_us)) {
-        if (now - address_set_us_ >= 500 * kMs) {
-            address_set_us_ = now;
-            address_until_us_ = now + 2250 * kMs;
-        }
-    } else if (has && simulation_.chance() % 50 == 0) {
-        address_until_us_ = 0;
+    inherited_until_us_ = now_us() < shm.leads_until_us ? 0 : inherited_until_us_;
+    if (now_us() < inherited_until_us_) {
+        return;
     }
-    shm.address_here = address_until_us_ > now;
+    const AddressStep step = decide_address({.now_us = now_us(),
+                                             .leads_until_us = shm.leads_until_us,
+                                             .free_from_us = shm.address_free_us,
+                                             .here = shm.address_here,
+                                             .tried_us = address_set_us_});
+    if (step == AddressStep::take || step == AddressStep::refresh) {
+        address_set_us_ = now_us();
+        address_until_us_ =
+            simulation_.now_us() + std::chrono::microseconds(kAddressLifetime).count() + simulation_.pick(510) * kMs;
+        shm.address_here = true;
+    } else if (step == AddressStep::drop && (!has_address() || simulation_.pick(50) == 0)) {
+        address_until_us_ = 0;
+        shm.address_here = false;
+    }
+    address_drops += step == AddressStep::drop ? 1 : 0;
 }
 
 // In three steps, each of which another leader may find done: all hold, the server is promoted, all go on with it.

@@ -1,5 +1,5 @@
 // Clusters of simulated machines: what must never happen, whatever fails, and what must hold in the end.
-#include "simulation/watchdog/simulation.h"
+#include "simulation/watchdog/simulated_upgrade.h"
 
 #include <algorithm>
 
@@ -25,8 +25,8 @@ TEST(peers_form_a_cluster) {
 }
 
 // Everything that may happen to machines and links, at random.
-void disturb(Simulation &world) {
-    const auto pick = [&world](int count) { return static_cast<int>(world.chance() % static_cast<uint64_t>(count)); };
+void disturb(Simulation &world, Upgrades &upgrades) {
+    const auto pick = [&world](int count) { return world.pick(count); };
     const int machine = pick(world.size());
     const auto start_later = [&world, machine, pick](int most_ms) {
         world.after(pick(most_ms) * kMs, [&world, machine] {
@@ -35,7 +35,7 @@ void disturb(Simulation &world) {
             }
         });
     };
-    const int what = pick(10);
+    const int what = pick(13);
     world.show("disturb " + std::to_string(what) + " at " + std::to_string(machine));
     switch (what) {
     case 0: world.separate(static_cast<Voters>(world.chance()), true); break;
@@ -68,7 +68,7 @@ void disturb(Simulation &world) {
         }
         break;
     case 9: // of more at a time nobody could know what was agreed
-        if (world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1)) {
+        if (world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1) && !upgrades.any()) {
             const bool restores = pick(2) == 0;
             const Machine::Snapshot snapshot = world[machine].snapshot();
             const int before = world.promotions;
@@ -83,6 +83,9 @@ void disturb(Simulation &world) {
             world.until([&] { return world.is_whole(); }, 10 * kSecondUs);
         }
         break;
+    case 10:
+    case 11: upgrades.begin(machine, any_plan(world)); break;
+    case 12: upgrades.begin(std::max(world.leader(), 0), any_plan(world)); break;
     }
 }
 
@@ -93,17 +96,18 @@ TEST(there_are_never_two_leaders_or_primaries) {
     int promotions = 0;
     for (int seed = first; seed < first + count; seed++) {
         Simulation world(2 + seed % 4, static_cast<uint64_t>(seed));
+        Upgrades upgrades(world);
         world.start_all();
         world.until([&] { return world.is_whole(); });
         for (int i = 0; i < 20 && world.problem.empty(); i++) {
-            disturb(world);
+            disturb(world, upgrades);
             world.run_for(static_cast<int64_t>(world.chance() % 2000) * kMs);
         }
         world.heal();
         for (int i = 0; i < world.size(); i++) {
             world[i].slow_ms = 5;
         }
-        const bool whole = world.until([&] { return world.is_whole(); }, 30 * kSecondUs);
+        const bool whole = world.until([&] { return world.is_whole() && !upgrades.any(); }, 30 * kSecondUs);
         if (!whole) {
             problems += "SIMULATION_SEED=" + std::to_string(seed) + " (" + std::to_string(world.size()) +
                         " peers): " + (world.problem.empty() ? "not whole in the end" : world.problem) + "\n";
