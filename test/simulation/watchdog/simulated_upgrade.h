@@ -34,7 +34,7 @@ inline UpgradePlan quick_plan(Simulation &world) {
     return {.check_ms = 5 + world.pick(300),
             .busy_percent = world.pick(2) * 50,
             .hold_ms = world.pick(2) == 0 ? world.pick(10) : world.pick(1000),
-            .absence_ms = world.pick(2) == 0 ? 5 + world.pick(100) : world.pick(kQuickAbsenceMs)};
+            .absence_ms = world.pick(2) == 0 ? 5 + world.pick(100) : std::min(world.pick(1500), kQuickAbsenceMs)};
 }
 
 inline UpgradePlan any_plan(Simulation &world) {

@@ -4,7 +4,8 @@
 //
 // What is real: everything between messages and shared memory (watchdog_core.h). What is not: the consensus
 // engine (model_engine.h), the network, and supervisors that have only one thing to decide: now and then the
-// leader makes another server the primary. After that moment nobody may write to the one before.
+// leader makes another server the primary. After that moment nobody may write to the one before. The supervisors also
+// hold the virtual address, by the real decide_address().
 #pragma once
 
 #include "common/text.h"

@@ -66,15 +66,12 @@ struct Group {
     int leader = 0;
 };
 
-// Returns the problems of the seeds that SIMULATION_SEED and SIMULATION_COUNT choose, and of the `kept` ones.
-std::string problems_of(void (*schedule)(Group &), int count, std::vector<int> kept = {}) {
+// Runs the seeds that SIMULATION_SEED and SIMULATION_COUNT choose.
+std::string problems_of(void (*schedule)(Group &), int usual_count) {
     const int first = number_from("SIMULATION_SEED", 1);
-    std::vector<int> seeds = getenv("SIMULATION_SEED") == nullptr ? std::move(kept) : std::vector<int>();
-    for (int i = 0; i < number_from("SIMULATION_COUNT", count); i++) {
-        seeds.push_back(first + i);
-    }
+    const int count = number_from("SIMULATION_COUNT", usual_count);
     std::string problems;
-    for (const int seed : seeds) {
+    for (int seed = first; seed < first + count; seed++) {
         Group group(seed);
         schedule(group);
         if (!group.world.problem.empty()) {
@@ -88,16 +85,20 @@ std::string problems_of(void (*schedule)(Group &), int count, std::vector<int> k
 // Longer than any promise, and than the life of an address that is not renewed.
 constexpr int64_t kAftermathUs = 3 * kSecondUs;
 
-// A follower may also be slow, and any upgrade may be called off.
+// A follower may also be slow. An upgrade may be called off, or be taken back before the next program's watchdog has
+// run. Later, a leader has begun a term that the former program cannot succeed, and a follower has its vote again.
 void upgrade_one_after_another(Group &group) {
     Simulation &world = group.world;
     for (int i = 0; i < 6; i++) {
         const int number = world.pick(2) == 0 ? group.leader : world.pick(world.size());
         UpgradePlan plan = quick_plan(world);
-        if (number != group.leader && world.pick(3) == 0) {
-            plan.absence_ms += world.pick(3000);
+        const int trouble = world.pick(6);
+        plan.trouble = trouble == 0 ? Trouble::called_off : trouble == 1 ? Trouble::taken_back : Trouble::none;
+        if (number != group.leader) {
+            plan.absence_ms += world.pick(2) * (1000 + world.pick(2000));
+        } else if (plan.trouble == Trouble::taken_back) {
+            plan.absence_ms /= 2; // there are two absences
         }
-        plan.trouble = world.pick(5) == 0 ? Trouble::called_off : Trouble::none;
         const int before = group.upgrades.replaced;
         if (world[number].is_up()) {
             group.upgrade_with_address(number, plan);
@@ -115,9 +116,10 @@ TEST(quick_upgrades_in_a_healthy_group_keep_the_address) {
         upgrade_one_after_another(group);
         group.settle();
     };
-    assert_string_equal(problems_of(schedule, 6).c_str(), "");
+    assert_string_equal(problems_of(schedule, 12).c_str(), "");
 }
 
+// Seed 6 finds a leader that waits for the stopped member after its upgrade.
 TEST(quick_upgrades_keep_the_address_while_a_member_is_away) {
     const auto schedule = [](Group &group) {
         Simulation &world = group.world;
@@ -170,9 +172,26 @@ TEST(promises_outlast_the_program_that_made_them) {
         world.until([&] { return group.upgrades.replaced > 0; });
         world.separate(voter(leader), true);
         const bool replaced = world.until([&] { return world.leader() >= 0 && world.leader() != leader; });
-        problems += replaced ? "" : fmt::format("seed {}: {}\n", seed, world.problem);
+        problems += replaced && world.problem.empty() ? "" : fmt::format("seed {}: {}\n", seed, world.problem);
     }
     assert_string_equal(problems.c_str(), "");
+}
+
+// The failing program has followed the next leader. The former program then cannot reach that leader, and its bequest
+// is for an earlier term.
+TEST(a_program_that_returns_does_not_replace_the_next_leader) {
+    Group group(1, 3);
+    Simulation &world = group.world;
+    const int former = group.leader;
+    group.upgrades.begin(former, {.absence_ms = 5000, .trouble = Trouble::taken_back, .trouble_ms = 500});
+    const auto follows = [&] { return world[former].view().state == WatchdogState::standby; };
+    const bool failed = world.until(follows) && world.until([&] { return !world[former].runs(); });
+    const int next = std::max(world.leader(), 0);
+    world.cut(former, next, true);
+    world.cut(next, former, true);
+    world.run_for(7 * kSecondUs);
+    assert_string_equal(world.problem.c_str(), "");
+    assert_true(failed && next != former && world.leader() == next);
 }
 
 BEFORE_TESTS { log_only_if_shown(); }
