@@ -58,8 +58,8 @@ Relation relate_newer(const AcceptedHistory &accepted, const ServerHistory &serv
         return Relation::diverged;
     }
     // A successor need not have the last position. The standbys may follow it before it has been checked.
-    const bool succeeds = names_node(accepted.successor) && (server.id == accepted.successor || !server.is_primary);
-    const uint64_t needed = succeeds ? accepted.successor_lsn : last_record_end(accepted);
+    const bool succeeds = names_node(accepted.successor()) && (server.id == accepted.successor() || !server.is_primary);
+    const uint64_t needed = succeeds ? accepted.promotion.lsn : last_record_end(accepted);
     if (const uint64_t end = left_at(server, accepted.timeline); end != 0) {
         return end >= needed ? Relation::ahead : Relation::diverged;
     }
@@ -193,6 +193,7 @@ AcceptedHistory start_anew(const AcceptedHistory &accepted, const ServerHistory 
             .lsn = primary.lsn,
             .forks = primary.forks,
             .writer = primary.id,
+            .promotion = accepted.promotion,
             .generation = accepted.generation + 1};
 }
 
@@ -202,7 +203,6 @@ AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &pr
         return start_anew(accepted, primary);
     }
     AcceptedHistory next = accepted;
-    const bool is_successor = primary.id == accepted.successor;
     if (primary.timeline > accepted.timeline) {
         next.timeline = primary.timeline;
         next.lsn = next.record_lsn = next.next_xid = 0;
@@ -210,21 +210,12 @@ AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &pr
         if (const uint64_t end = left_at(primary, accepted.timeline); end != 0 && accepted.timeline != 0) {
             add_newest(next.forks.list, {.timeline = accepted.timeline, .lsn = end});
         }
-        if (is_successor && accepted.gives_up_tail && accepted.timeline != 0) {
+        if (primary.id == accepted.successor() && accepted.promotion.gives_up_tail && accepted.timeline != 0) {
             add_newest(next.given_up, {.timeline = accepted.timeline,
                                        .writer = accepted.writer,
-                                       .lsn = accepted.successor_lsn,
-                                       .time_us = accepted.promotion_us});
+                                       .lsn = accepted.promotion.lsn,
+                                       .time_us = accepted.promotion.time_us});
         }
-    }
-    // A switchover that goes back promotes the old primary again. The successor can never get that timeline.
-    const bool has_gone_back =
-        primary.id == accepted.writer && accepted.timeline != 0 && primary.timeline > accepted.timeline;
-    if (is_successor || has_gone_back) {
-        next.successor = kNoNodeNumber;
-        next.successor_lsn = 0;
-        next.gives_up_tail = false;
-        next.promotion_us = 0;
     }
     next.system_identifier = primary.system_identifier != 0 ? primary.system_identifier : accepted.system_identifier;
     add_position(next, primary.lsn);
@@ -237,15 +228,14 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
     if (agreed.system_identifier == 0 && agreed.timeline == 0) {
         return own;
     }
-    if (own.generation != agreed.generation || own.system_identifier != agreed.system_identifier ||
-        own.timeline < agreed.timeline || !names_node(own.writer)) {
-        return agreed;
-    }
-    if (own.timeline > agreed.timeline) {
+    const bool is_same_line = own.generation == agreed.generation &&
+                              own.system_identifier == agreed.system_identifier && names_node(own.writer);
+    if (is_same_line && own.timeline > agreed.timeline) {
         return own;
     }
     AcceptedHistory merged = agreed;
-    if (is_same_history(own, agreed)) {
+    merged.promotion = own.promotion;
+    if (is_same_line && is_same_history(own, agreed)) {
         add_progress(merged, own);
     }
     return merged;
@@ -254,7 +244,7 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
 // ---- Overwriting a server ----
 
 bool has_own_wal(const AcceptedHistory &accepted, const ServerHistory &diverged) {
-    return !names_node(accepted.successor) && accepted.timeline != 0 && diverged.timeline >= accepted.timeline;
+    return !names_node(accepted.successor()) && accepted.timeline != 0 && diverged.timeline >= accepted.timeline;
 }
 
 const GivenUpTail *find_tail(const AcceptedHistory &accepted, uint32_t timeline) {

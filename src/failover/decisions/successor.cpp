@@ -187,7 +187,7 @@ class SuccessorChoice {
     std::string why_outdated(const NodeFacts &node) const {
         const AcceptedHistory &accepted = rules_.accepted;
         if (!node.answered || !node.reported.in_recovery || node.reported.timeline <= accepted.timeline ||
-            names_node(accepted.successor) || (rules_.force && rules_.wanted == node.node)) {
+            names_node(accepted.successor()) || (rules_.force && rules_.wanted == node.node)) {
             return {};
         }
         const auto witness = std::ranges::find_if(nodes_, [&](const NodeFacts &other) {
@@ -326,7 +326,7 @@ class SuccessorChoice {
             decide_by("has stayed up", stayed, [](const Candidate &) { return "the standby was down for a while"; });
         }
         // The standby may still have that request, which only a superuser can see.
-        const auto was_asked = [this](const Candidate &c) { return c.facts->id == rules_.accepted.successor; };
+        const auto was_asked = [this](const Candidate &c) { return c.facts->id == rules_.accepted.successor(); };
         if (std::ranges::any_of(candidates_, was_asked)) {
             decide_by("was asked to promote before", was_asked,
                       [](const Candidate &) { return "another standby was asked to promote before"; });
@@ -400,7 +400,7 @@ class SuccessorChoice {
 
     // A failover completes only pgbalancer's own promotion. After any other, judge_primary() checks the server's WAL.
     void accept_promoted(const NodeFacts &node) {
-        if (node.id == rules_.accepted.successor || (rules_.force && rules_.wanted == node.node)) {
+        if (node.id == rules_.accepted.successor() || (rules_.force && rules_.wanted == node.node)) {
             result_.successor = node.node;
             result_.loss = "how much WAL is lost is not known, because the node had already been promoted";
         } else {

@@ -101,7 +101,7 @@ std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int
 // at the end of its replay, so no other may be promoted.
 int find_pending_promotion(RunningOperation &op, std::span<const NodeFacts> nodes, const AcceptedHistory &accepted) {
     const auto found = std::ranges::find_if(nodes, [&](const NodeFacts &node) {
-        return node.id == accepted.successor && node.answered && node.reported.in_recovery;
+        return node.id == accepted.successor() && node.answered && node.reported.in_recovery;
     });
     return found != nodes.end() && has_begun_promotion(op, found->node) ? found->node : -1;
 }
@@ -115,7 +115,7 @@ Succession survey_standbys(RunningOperation &op, bool is_switchover) {
         const NodeFacts &facts = nodes.emplace_back(facts_of(op.shared, op.config, node));
         const bool may_have_commits =
             facts.synchronous || (facts.maybe_synchronous && !is_switchover && facts.status != NodeStatus::removed);
-        const bool may_be_promoting = facts.id == op.shared.accepted_history().successor &&
+        const bool may_be_promoting = facts.id == op.shared.accepted_history().successor() &&
                                       facts.status != NodeStatus::down && facts.status != NodeStatus::removed;
         if ((node != op.operation.old_primary || facts.wrote_last) &&
             (is_candidate(facts) || may_have_commits || may_be_promoting)) {

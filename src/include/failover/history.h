@@ -55,6 +55,8 @@ bool is_foreign(const AcceptedHistory &accepted, const ServerHistory &server);
 bool shows_more(const AcceptedHistory &accepted, const ServerHistory &witness, const ServerHistory &server);
 
 // ---- Changing the record ----
+//
+// None of these functions changes AcceptedHistory::promotion.
 
 // Takes in a flush position of the primary on the accepted timeline.
 void add_position(AcceptedHistory &accepted, uint64_t lsn);
@@ -72,7 +74,7 @@ bool has_only_advanced(const AcceptedHistory &earlier, const AcceptedHistory &la
 // was imposed by an operator or another manager, and the result is that of start_anew().
 AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &primary);
 
-// Returns a record of the next generation that holds only what `primary` shows.
+// Returns a record of the next generation that knows only the WAL that `primary` shows.
 AcceptedHistory start_anew(const AcceptedHistory &accepted, const ServerHistory &primary);
 
 // Returns a pgbalancer's record after it has received the agreed one. Its own may have advanced further.

@@ -161,6 +161,26 @@ struct GivenUpTail {
     bool operator==(const GivenUpTail &) const = default;
 };
 
+enum class PromotionStage : uint8_t {
+    none,
+    chosen,   // the node may have the request to promote
+    promised, // the same, and writes wait until the node is the primary or the promotion is given up
+    promoted, // the node has left recovery, and the leader proposes it as the primary
+    accepted, // the node is the primary, but no health check has shown its timeline yet
+};
+
+// The record of an unfinished change of the primary. main/nodes/promotion_policy.h has its transitions.
+struct Promotion {
+    PromotionStage stage = PromotionStage::none;
+    NodeNumber node = kNoNodeNumber; // a promise without a node is for a node that this configuration lacks
+    uint64_t operation = 0;          // the operation for which the pgbalancers agreed on the promise; otherwise 0
+    uint64_t lsn = 0;                // what the node was last seen to have: its new timeline must not lack that
+    bool gives_up_tail = false;      // pgbalancer has accepted the loss of the WAL that the node lacks
+    int64_t time_us = 0;             // wall clock time of the choice; 0 = pgbalancer has not chosen the node
+    bool is_promised() const { return stage == PromotionStage::promised; }
+    bool operator==(const Promotion &) const = default;
+};
+
 // The record of what pgbalancer has accepted as the cluster's data. It is saved, and several pgbalancers agree on it.
 // failover/history.h compares servers with it.
 struct AcceptedHistory {
@@ -171,13 +191,14 @@ struct AcceptedHistory {
     uint64_t next_xid = 0;   // the highest NodeObservation::next_xid that the primary and a standby have both shown
     Forks forks = {};
     NodeNumber writer = kNoNodeNumber; // the node that was seen as the primary on `timeline`
-    NodeNumber successor =
-        kNoNodeNumber;          // the node that takes over: its new timeline is accepted, even if it lacks `lsn`
-    uint64_t successor_lsn = 0; // what `successor` was last seen to have: its new timeline must not lack that
-    bool gives_up_tail = false; // pgbalancer itself promotes `successor`, and has accepted what that loses
-    int64_t promotion_us = 0;   // with gives_up_tail: the value for GivenUpTail::time_us
+    Promotion promotion = {};
     std::array<GivenUpTail, 8> given_up{}; // newest first; an unused slot has timeline 0
     uint32_t generation = 0;               // grows when the record is replaced by one that does not continue it
+    // Returns the node that takes over: its new timeline is accepted, even if it lacks `lsn`. The writer takes over
+    // only if pgbalancer promotes it again.
+    NodeNumber successor() const {
+        return promotion.node != writer || promotion.time_us != 0 ? promotion.node : kNoNodeNumber;
+    }
     bool operator==(const AcceptedHistory &) const = default;
 };
 

@@ -61,7 +61,7 @@ void NodeTable::promote(int index, int former) {
         return;
     }
     take_position();
-    set_successor(index, false);
+    apply({PromotionEvent::accepted, {.node = id(index)}});
     set_view(index, {.status = NodeStatus::up, .role = NodeRole::primary});
     at(index).admin_state = AdminState::in_service;
     at(index).diverged = false;
@@ -176,7 +176,8 @@ NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
             return {.code = AnswerCode::loses_commits, .message = loss};
         }
         node.diverged = false;
-        lineage_ = {.history = start_anew(lineage_.history, now[index].history), .last_primary = index};
+        set_history(start_anew(lineage_.history, now[index].history));
+        lineage_.last_primary = index;
         // The operator overrules the servers that show more. They count again if they follow this primary.
         for (int i = 0; i < size(); i++) {
             at(i).diverged = at(i).diverged || shows_more(lineage_.history, now[i].history, now[index].history);
@@ -264,7 +265,6 @@ void NodeTable::set_peer_role(PeerRole role) {
         agreed_primary_ = lineage_.last_primary;
     }
     peer_role_ = role;
-    promoted_ = -1;
     if (decides()) {
         forget_leaders_numbers();
     }
@@ -392,13 +392,15 @@ void NodeTable::adopt(int index, const SavedNode &agreed, std::vector<std::strin
 }
 
 void NodeTable::agree(int primary) {
-    promoted_ = promoted_ == primary ? -1 : promoted_;
-    if (primary < 0 || primary == agreed_primary_) {
+    const bool is_new = primary >= 0 && primary != agreed_primary_;
+    if (is_new || (promotion().stage == PromotionStage::promoted && promotion().node == id(primary))) {
+        apply({PromotionEvent::accepted, {.node = id(primary)}});
+    }
+    if (!is_new) {
         return;
     }
     const int former = std::exchange(agreed_primary_, primary);
     lineage_.last_primary = primary;
-    set_successor(primary, false);
     if (former >= 0) {
         promote(primary, former);
     } else {
@@ -411,10 +413,9 @@ bool NodeTable::is_draining() const {
         nodes_, [](const Node &node) { return !node.removed && node.admin_state == AdminState::draining; });
 }
 
-void NodeTable::nominate(int index) {
-    promoted_ = index;
-    set_successor(index, false);
-    update_status();
+int NodeTable::nominee() const {
+    const bool is_promoted = promotion().stage == PromotionStage::promoted && named_primary() < 0;
+    return is_promoted ? find_id(promotion().node) : preferred_;
 }
 
 // ---- Publishing ----

@@ -1,4 +1,5 @@
-// node_history.cpp: how the node table keeps the accepted history. It collects the facts; failover/history.h decides.
+// node_history.cpp: how the node table keeps the accepted history, with its record of a promotion. It collects the
+// facts; failover/history.h and promotion_policy.h decide.
 #include "main/nodes/node_table.h"
 
 #include "common/log.h"
@@ -278,82 +279,38 @@ void NodeTable::forget_what_is_hidden() {
 
 // Takes the last check of the primary in use into the record, and publishes the record.
 void NodeTable::advance_history() {
-    AcceptedHistory &history = lineage_.history;
-    if (unsettled_promotion() >= 0 && !is_promoting()) {
+    const AcceptedHistory &history = lineage_.history;
+    if (primary_ >= 0) {
+        const bool is_checked = at(primary_).seen.outcome == CheckOutcome::answered;
+        const bool is_back = id(primary_) == history.writer && peer_role_ == PeerRole::alone && promotes_ &&
+                             find_id(promotion().node) >= 0;
+        if (is_checked) {
+            const uint64_t lsn = history.lsn;
+            set_history(advance(history, server_history(primary_)));
+            position_monotonic_us_ = history.lsn != lsn ? monotonic_now_us() : position_monotonic_us_;
+        }
+        apply({.kind = PromotionEvent::in_use,
+               .about = {.node = id(primary_)},
+               .is_checked = is_checked,
+               .is_held = is_held_for_promotion(),
+               .is_back = is_back});
+    }
+    if (promotion().is_promised() && !is_held_for_promotion()) {
         shared_.set_hold(kHoldFailover, true); // before the primary is published; ClusterOperations ends the hold
-    }
-    if (primary_ >= 0 && at(primary_).seen.outcome == CheckOutcome::answered) {
-        const AcceptedHistory before = std::exchange(history, advance(history, server_history(primary_)));
-        position_monotonic_us_ = history.lsn != before.lsn ? monotonic_now_us() : position_monotonic_us_;
-    }
-    // Another node takes writes, so the successor's timeline would lack them. This must not be forgotten in a crash.
-    if (names_node(history.successor) && primary_ >= 0 && id(primary_) != history.successor && !is_promoting()) {
-        forget_successor();
     }
     shared_.note_lineage(history, lineage_.last_primary);
 }
 
-bool NodeTable::is_promoting() const {
-    return names_node(lineage_.history.successor) && (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0;
-}
-
-int NodeTable::unsettled_promotion() const {
-    const AcceptedHistory &history = lineage_.history;
-    const bool is_back = primary_ >= 0 && id(primary_) == history.writer && id(primary_) != history.successor;
-    const bool was_asked = names_node(history.successor) && history.promotion_us != 0;
-    return is_back && was_asked && peer_role_ == PeerRole::alone && promotes_ ? find_id(history.successor) : -1;
-}
-
-void NodeTable::forget_successor() {
-    lineage_.history.successor = kNoNodeNumber;
-    lineage_.history.successor_lsn = 0;
-    lineage_.history.gives_up_tail = false;
-    lineage_.history.promotion_us = 0;
-    urgency_ = Urgency::now;
-}
-
-void NodeTable::expect_no_promotion() {
-    forget_successor();
-    update_status();
-}
-
-void NodeTable::set_successor(int index, bool gives_up_tail) {
-    AcceptedHistory &history = lineage_.history;
-    if (index >= 0 && (gives_up_tail || id(index) != history.writer)) {
-        const bool is_same = std::exchange(history.successor, id(index)) == id(index);
-        history.gives_up_tail = gives_up_tail || (history.gives_up_tail && is_same);
-        history.successor_lsn = is_same ? history.successor_lsn : 0;
+void NodeTable::set_history(const AcceptedHistory &next) {
+    if (overtakes_promotion(std::exchange(lineage_.history, next), next)) {
+        apply({PromotionEvent::overtaken});
     }
-}
-
-void NodeTable::expect_promotion(int index) {
-    set_successor(index, true);
-    AcceptedHistory &history = lineage_.history;
-    history.promotion_us = wall_now_us();
-    history.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !commit_holders(shared_).may_miss_commits();
-    if (!history.gives_up_tail) {
-        log_at(LogLevel::warning,
-               "the synchronous standbys are not known, so the old primary may have acknowledged commits that node {} "
-               "lacks; it is recovered only on request",
-               id(index));
-    }
-    // The timeline then exists in two versions, and positions do not show which of them a server has.
-    if (lineage_.last_primary >= 0 && at(lineage_.last_primary).own_wal) {
-        history.gives_up_tail = false;
-    }
-    if (NodeObservation seen; shared_.read_observation(index, seen) && seen.in_recovery && history.lsn != 0 &&
-                              seen.timeline == history.timeline) {
-        NodePosition position;
-        history.successor_lsn = std::max(seen.lsn, shared_.read_position(index, position) ? position.lsn : 0);
-    }
-    urgency_ = Urgency::now;
-    update_status();
 }
 
 // Replaces the node numbers of another configuration with those of this one.
 void NodeTable::renumber(AcceptedHistory &history, std::span<const SavedNode> other) const {
     history.writer = own_number(history.writer, other);
-    history.successor = own_number(history.successor, other);
+    history.promotion.node = own_number(history.promotion.node, other);
     for (GivenUpTail &tail : history.given_up) {
         tail.writer = own_number(tail.writer, other);
     }
@@ -364,6 +321,16 @@ void NodeTable::adopt_history(const SavedNodes &agreed) {
     AcceptedHistory theirs = agreed.history;
     renumber(theirs, agreed.nodes);
     take_history_of_peers(merge(lineage_.history, theirs));
+    // Only the promised server itself may be promoted, so it never counts as moved.
+    const auto named = std::ranges::find(agreed.nodes, agreed.history.promotion.node, &SavedNode::id);
+    if (theirs.promotion.is_promised()) {
+        theirs.promotion.node = named == agreed.nodes.end() ? kNoNodeNumber : id(find(*named));
+    }
+    apply({PromotionEvent::agreed_on, theirs.promotion});
+    if (const AcceptedHistory &own = lineage_.history; own.timeline > theirs.timeline) {
+        // This pgbalancer has checked a new primary before the leader has.
+        apply({.kind = PromotionEvent::in_use, .about = {.node = own.writer}, .is_checked = true, .is_held = true});
+    }
 }
 
 void NodeTable::note_unsaved(bool is_new_primary) {
@@ -375,6 +342,48 @@ void NodeTable::note_unsaved(bool is_new_primary) {
         history_saved_at_ = clock_();
         urgency_ = std::max(urgency_, Urgency::soon);
     }
+}
+
+// ---- The promotion ----
+
+// Returns true if the record has changed.
+bool NodeTable::apply(const PromotionEvent &event) {
+    const Promotion before = std::exchange(lineage_.history.promotion, next_promotion(promotion(), event));
+    // After a crash, pgbalancer must know which standby may have a request, and whose timeline is no longer accepted.
+    const bool is_dropped = names_node(before.node) && !names_node(promotion().node) &&
+                            before.node != lineage_.history.writer && event.kind != PromotionEvent::agreed_on;
+    if (event.kind == PromotionEvent::chosen || is_dropped) {
+        urgency_ = Urgency::now;
+    }
+    return before != promotion();
+}
+
+void NodeTable::note_promotion(const PromotionEvent &event) {
+    if (apply(event)) {
+        update_status();
+    }
+}
+
+void NodeTable::choose_successor(int index) {
+    const AcceptedHistory &history = lineage_.history;
+    Promotion choice{.node = id(index), .time_us = wall_now_us()};
+    choice.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !commit_holders(shared_).may_miss_commits();
+    if (!choice.gives_up_tail) {
+        log_at(LogLevel::warning,
+               "the synchronous standbys are not known, so the old primary may have acknowledged commits that node {} "
+               "lacks; it is recovered only on request",
+               id(index));
+    }
+    // The timeline then exists in two versions, and positions do not show which of them a server has.
+    if (lineage_.last_primary >= 0 && at(lineage_.last_primary).own_wal) {
+        choice.gives_up_tail = false;
+    }
+    if (NodeObservation seen; shared_.read_observation(index, seen) && seen.in_recovery && history.lsn != 0 &&
+                              seen.timeline == history.timeline) {
+        NodePosition position;
+        choice.lsn = std::max(seen.lsn, shared_.read_position(index, position) ? position.lsn : 0);
+    }
+    note_promotion({PromotionEvent::chosen, choice});
 }
 
 } // namespace pgbalancer

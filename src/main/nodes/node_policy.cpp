@@ -83,7 +83,7 @@ Judgement judge_primary(std::span<const ClusterNode> nodes, const Lineage &linea
     }
     const bool is_newer = node.history.timeline > accepted.timeline;
     if ((is_current && !(is_newer && relation == Relation::unknown)) ||
-        (names_node(accepted.successor) && node.history.id == accepted.successor && relation == Relation::ahead)) {
+        (names_node(accepted.successor()) && node.history.id == accepted.successor() && relation == Relation::ahead)) {
         return {.verdict = Judgement::valid};
     }
     // Another primary on the accepted timeline has written its own WAL there, whatever its position.

@@ -120,7 +120,7 @@ void NodeTable::update_record() {
         }
     }
     // A primary that is being replaced keeps its list, so that it cannot commit after its standbys have left.
-    const NodeNumber successor = lineage_.history.successor;
+    const NodeNumber successor = lineage_.history.successor();
     const bool is_replaced =
         (shared_.hold() & kHoldFailover) != 0 ||
         ((shared_.hold() & kHoldSwitchover) != 0 && names_node(successor) && successor != id(primary_));

@@ -456,7 +456,8 @@ bool NodeTable::update_status() {
                find_replacement_cluster(all, lineage_, false) != 0 ? "all servers now belong"
                                                                    : "the primary now belongs",
                other);
-        lineage_ = {.history = start_anew(lineage_.history, {.system_identifier = other})};
+        set_history(start_anew(lineage_.history, {.system_identifier = other}));
+        lineage_.last_primary = -1;
         for (Node &node : nodes_) {
             node.diverged = false;
             node.missed_lsn = 0;
@@ -552,11 +553,12 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
     if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         // A server that is promoted by hand beside the successor gets the same timeline number, with other WAL.
-        const bool must_wait = is_promoting() && named_primary() < 0 && choice != lineage_.last_primary &&
-                               id(choice) != lineage_.history.successor;
+        const NodeNumber successor = lineage_.history.successor();
+        const bool must_wait = names_node(successor) && is_held_for_promotion() && named_primary() < 0 &&
+                               choice != lineage_.last_primary && id(choice) != successor;
         primary_ = must_wait ? -1 : choice;
     } else {
-        nominee_ = promoted_ >= 0 ? promoted_ : peer_role_ == PeerRole::leads && choice >= 0 ? choice : agreed_primary_;
+        preferred_ = peer_role_ == PeerRole::leads && choice >= 0 ? choice : agreed_primary_;
         const bool is_valid =
             may_choose && agreed_primary_ >= 0 &&
             judge_primary(all, lineage_, agreed_primary_, agreed_primary_ == primary_).verdict == Judgement::valid;
@@ -593,7 +595,7 @@ void NodeTable::find_diverged() {
             continue;
         }
         if (i == primary_ || is_duplicate(i) ||
-            (node.server.role == NodeRole::primary && id(i) == lineage_.history.successor)) {
+            (node.server.role == NodeRole::primary && id(i) == lineage_.history.successor())) {
             node.diverged = false;
             node.second_primary_since_us = 0;
         } else if (node.server.role == NodeRole::standby) {
@@ -653,7 +655,7 @@ NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int p
     const bool others_decide = leader_ >= 0 || peer_role_ != PeerRole::alone;
     const bool promoted =
         others_decide && primary < 0 && relate(lineage_.history, all[index].history) == Relation::ahead;
-    const bool proposed = peer_role_ != PeerRole::alone && (agreed_primary_ < 0 || index == nominee_);
+    const bool proposed = peer_role_ != PeerRole::alone && (agreed_primary_ < 0 || index == nominee());
     const bool undecided =
         node.server.role == NodeRole::primary &&
         (!first_check_over_ || needs_check(index) || (judged.verdict == Judgement::valid && (promoted || proposed)));

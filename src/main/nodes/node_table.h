@@ -9,6 +9,7 @@
 #include "config/config.h"
 #include "ipc/control_channel.h"
 #include "main/nodes/node_policy.h"
+#include "main/nodes/promotion_policy.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
@@ -107,15 +108,14 @@ class NodeTable {
     // After an upgrade, the last primary was in use a moment ago. So it is chosen without waiting for the other nodes.
     void trust_last_primary() { trusts_last_primary_ = true; }
 
-    // -- From operations.
+    // -- The promotion; see promotion_policy.h. The table notes by itself which node is the primary.
+    const Promotion &promotion() const { return lineage_.history.promotion; }
     // Called before a failover or switchover promotes the node. Its new timeline is then accepted, and the WAL that it
-    // lacks is given up, unless it may hold synchronous commits. That ends if another node takes writes first.
-    void expect_promotion(int index);
-    // Withdraws that. Should the node have been promoted all the same, it is judged like any other server.
-    void expect_no_promotion();
-    // Without other pgbalancers: if the old primary is back while a standby may still have the request to promote,
-    // returns that standby. Otherwise returns -1. Writes are held until an operation has settled the request.
-    int unsettled_promotion() const;
+    // lacks is given up, unless it may hold synchronous commits.
+    void choose_successor(int index);
+    void note_promotion(const PromotionEvent &event);
+
+    // -- From operations.
     // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
     // the start, the saved state answers.
     bool cascades(int index) const;
@@ -176,11 +176,9 @@ class NodeTable {
     Adoption adopt(const SavedNodes &agreed);
     // Applies only the agreed primary. -1 means that none is agreed yet.
     void agree(int primary);
-    // On the leader: proposes the node that an operation has promoted as the agreed primary.
-    void nominate(int index);
-    // The primary that the leader would propose. The agreed primary may be lost to this instance alone, so the caller
-    // also consults the other pgbalancers before proposing the nominee.
-    int nominee() const { return nominee_; }
+    // The primary that the leader would propose. Unless an operation has promoted it, the agreed primary may be lost to
+    // this instance alone. So the caller also consults the other pgbalancers.
+    int nominee() const;
     int agreed_primary() const { return agreed_primary_; }
     // Returns true if any node is still draining.
     bool is_draining() const;
@@ -300,9 +298,9 @@ class NodeTable {
 
     // node_history.cpp
     ServerHistory server_history(int index) const;
-    void set_successor(int index, bool gives_up_tail);
-    bool is_promoting() const;
-    void forget_successor();
+    bool apply(const PromotionEvent &event);
+    bool is_held_for_promotion() const { return (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0; }
+    void set_history(const AcceptedHistory &next);
     void renumber(AcceptedHistory &history, std::span<const SavedNode> other) const;
     void adopt_history(const SavedNodes &agreed);
     int64_t add_latest_progress(AcceptedHistory &history) const;
@@ -355,8 +353,7 @@ class NodeTable {
     PeerRole peer_role_ = PeerRole::alone;
     std::vector<SavedNode> agreed_nodes_; // the leader's nodes; empty on the leader
     int agreed_primary_ = -1;
-    int nominee_ = -1;  // the primary that the leader would propose
-    int promoted_ = -1; // the node that an operation has promoted, until that is agreed
+    int preferred_ = -1; // the primary by the leader's own health checks, or else the agreed one
     int primary_ = -1;
     uint64_t primary_server_ = 0; // NodeSnapshot::server of the primary, or of the last one
     int reported_primary_ = -1;   // the primary named in the last event and log line

@@ -224,6 +224,25 @@ void map_fields(JsonFields &fields, GivenUpTail &tail) {
     fields.number("time_us", tail.time_us);
 }
 
+namespace {
+
+// The stage of a promotion is not stored. A single pgbalancer derives its promise again, and an agreed promise is in
+// the part `operation`.
+void map_successor(JsonFields &fields, AcceptedHistory &history) {
+    Promotion &promotion = history.promotion;
+    NodeNumber successor = history.successor();
+    fields.node("successor", successor);
+    fields.number("successor_lsn", promotion.lsn);
+    fields.flag("gives_up_tail", promotion.gives_up_tail);
+    fields.number("promotion_us", promotion.time_us);
+    if (!fields.writing() && names_node(successor)) {
+        promotion.node = successor;
+        promotion.stage = promotion.time_us != 0 ? PromotionStage::chosen : PromotionStage::accepted;
+    }
+}
+
+} // namespace
+
 void map_fields(JsonFields &fields, AcceptedHistory &history) {
     int version = kHistoryVersion;
     fields.number("version", version);
@@ -234,10 +253,7 @@ void map_fields(JsonFields &fields, AcceptedHistory &history) {
     fields.number("forks_of", history.forks.timeline);
     fields.list("forks", history.forks.list);
     fields.node("writer", history.writer);
-    fields.node("successor", history.successor);
-    fields.number("successor_lsn", history.successor_lsn);
-    fields.flag("gives_up_tail", history.gives_up_tail);
-    fields.number("promotion_us", history.promotion_us);
+    map_successor(fields, history);
     fields.list("given_up", history.given_up);
     fields.number("generation", history.generation);
 }
@@ -523,10 +539,6 @@ void map_agreed_operation(JsonFields &fields, SavedAgreedOperation &operation) {
     fields.number("peer", operation.peer, -1);
     fields.number("hold", operation.hold);
     operation.hold &= kNodeHolds;
-    fields.node("promised", operation.promised);
-    if (!fields.writing() || operation.promised_by != 0) {
-        fields.number("promised_by", operation.promised_by);
-    }
     fields.flag("promoted", operation.promoted);
     fields.flag("asked", operation.asked);
     if (!fields.writing() || operation.given_up_us != 0) {
@@ -539,6 +551,26 @@ void map_agreed_operation(JsonFields &fields, SavedAgreedOperation &operation) {
     }
 }
 
+void map_promise(JsonFields &fields, Promotion &promise) {
+    fields.node("promised", promise.node);
+    if (!fields.writing() || promise.operation != 0) {
+        fields.number("promised_by", promise.operation);
+    }
+}
+
+// Adds the promise in the part `operation` to the promotion in the part `history`. An earlier release may lack that
+// part, or the number of the promise's operation.
+void read_agreed_promise(const Json &stored, ClusterState &state) {
+    JsonFields fields(stored);
+    Promotion promise;
+    map_promise(fields, promise);
+    if (names_node(promise.node)) {
+        promise.operation = promise.operation != 0 ? promise.operation : state.operation.published.id;
+        Promotion &promotion = state.nodes.history.promotion;
+        promotion = next_promotion(promotion, {PromotionEvent::promised, promise});
+    }
+}
+
 // The parts that are JSON objects. The other parts are "nodes", an array, "history" and "synchronous".
 constexpr const char *kObjectParts[] = {"cluster", "operation", "schedules", "maintenance", "paused", "parameters"};
 
@@ -547,6 +579,9 @@ void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
         map_fields(fields, state.nodes);
     } else if (name == "operation") {
         map_agreed_operation(fields, state.operation);
+        const Promotion &promotion = state.nodes.history.promotion;
+        Promotion promise = promotion.is_promised() ? promotion : Promotion{};
+        map_promise(fields, promise); // only for writing; see read_agreed_promise()
     } else if (name == "schedules") {
         fields.number("last", state.last_schedule);
         fields.list("list", state.schedules);
@@ -601,6 +636,7 @@ Result<AgreedSnapshot> read_agreed(std::string_view text) {
         map_part(fields, name, agreed.state);
     }
     read_history(values.at("history.value"), agreed.state.nodes);
+    read_agreed_promise(values.at("operation.value"), agreed.state);
     agreed.state.nodes.promise = read_promise(values.at("synchronous.value"));
     for (const Json &node : values.at("nodes.value").elements()) {
         JsonFields fields(node);

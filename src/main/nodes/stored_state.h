@@ -111,16 +111,12 @@ class StateFile {
 // The latest operation on the servers, with what another pgbalancer needs to continue it.
 template <class Node> struct BasicAgreedOperation {
     BasicOperation<Node> published;
-    int peer = -1;     // number of the pgbalancer that runs the operation
-    uint64_t hold = 0; // HoldReason flags; for this field and the next two, see main/operations/hold_policy.h
-    // The node chosen for promotion, or -1. Until this node takes writes, no other may be promoted, unless this one is
-    // lost. The promise remains even if the operation fails.
-    Node promised{-1};
-    uint64_t promised_by = 0; // number of the operation that made the promise; 0 = none, or not recorded
-    bool promoted = false;    // `published.node` takes writes
-    bool asked = false;       // a recovery by request or auto_recovery, which a new leader starts again
-    int attempt = 1;          // counts how often such a recovery has been started
-    int64_t given_up_us = 0;  // see OperationContext
+    int peer = -1;           // number of the pgbalancer that runs the operation
+    uint64_t hold = 0;       // HoldReason flags; see main/operations/hold_policy.h
+    bool promoted = false;   // `published.node` takes writes
+    bool asked = false;      // a recovery by request or auto_recovery, which a new leader starts again
+    int attempt = 1;         // counts how often such a recovery has been started
+    int64_t given_up_us = 0; // see OperationContext
     // The timeout of a restart of the primary, for as long as its command may be running; otherwise 0. The command
     // outlives an interrupted restart, so later operations keep this field and the next.
     int64_t restart_timeout_ms = 0;
@@ -128,12 +124,12 @@ template <class Node> struct BasicAgreedOperation {
 };
 using AgreedOperation = BasicAgreedOperation<int32_t>; // names nodes by index
 using SavedAgreedOperation = BasicAgreedOperation<NodeNumber>;
-template <class Node> std::array<Node *, 3> named_nodes(BasicAgreedOperation<Node> &operation) {
-    return {&operation.published.node, &operation.published.old_primary, &operation.promised};
+template <class Node> std::array<Node *, 2> named_nodes(BasicAgreedOperation<Node> &operation) {
+    return named_nodes(operation.published);
 }
 
 struct ClusterState {
-    SavedNodes nodes; // stored in the parts `cluster`, `history`, `nodes` and `synchronous`
+    SavedNodes nodes; // stored in the parts `cluster`, `history`, `nodes` and `synchronous`; a promise in `operation`
     SavedAgreedOperation operation;
     std::vector<SavedSchedule> schedules;
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned

@@ -52,14 +52,14 @@ void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
         decide_operation_takeover(agreed, {.leads = leads,
                                            .self = watchdog_->self(),
                                            .primary = shared_.primary_node(),
-                                           .has_process = ours && !pending_start_ && !stopped_});
-    const AgreedOperation before = std::exchange(record_, agreed);
+                                           .has_process = ours && !pending_start_ && !stopped_,
+                                           .has_promise = promotion().is_promised()});
+    const AgreedOperation before = std::exchange(record_, without_promise(agreed, promotion()));
     if (takeover.step == TakeoverStep::keep) {
         record_.published = operation_;
     } else {
         abandon_as_follower();
     }
-    agreed_promotion_ = agreed.promised;
     agreed_holds_ = session_holds(agreed);
     apply_agreed(before);
     unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
@@ -70,8 +70,10 @@ void ClusterOperations::finish_takeover() {
     if (!unfinished_) {
         return;
     }
-    const OperationTakeover takeover = decide_operation_takeover(
-        record_, {.leads = true, .self = watchdog_->self(), .primary = shared_.primary_node()});
+    const OperationTakeover takeover = decide_operation_takeover(record_, {.leads = true,
+                                                                           .self = watchdog_->self(),
+                                                                           .primary = shared_.primary_node(),
+                                                                           .has_promise = promotion().is_promised()});
     const bool start_again = takeover.step == TakeoverStep::start_again;
     if (start_again && (pid_ != 0 || stopped_)) {
         return; // retried when the old operation's process ends; during a shutdown, left to the next leader
@@ -106,8 +108,7 @@ void ClusterOperations::abandon_as_follower() {
     abandoned_ = pid_ != 0;
     canceled_.reset();
     held_since_ = 0ns;
-    promotion_ = -1;
-    promotion_timer_.disarm();
+    request_.reset();
 }
 
 void ClusterOperations::apply_agreed(const AgreedOperation &before) {
@@ -144,8 +145,7 @@ void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
             finish(OperationState::failed, started.error().message);
         }
     }
-    agreed_promotion_ = agreed.promised;
-    check_promotion();
+    answer_request();
     agreed_holds_ = session_holds(agreed);
     apply_holds();
 }

@@ -105,8 +105,8 @@ NextCheck ClusterOperations::check() {
     if (leads_since_ == 0ns) {
         leads_since_ = monotonic_now();
     }
-    if (resume_promotion()) {
-        return running() || record_.promised == kMissingNode ? std::nullopt : std::optional(promotion_retry_at_);
+    if (follow_promise()) {
+        return running() || !names_node(promotion().node) ? std::nullopt : std::optional(resumes_at_);
     }
     if (names_node(missing_.primary)) {
         return std::nullopt; // the primary may be running, and the node that this pgbalancer last used is outdated
@@ -437,7 +437,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (stopped_) {
         return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
     }
-    if (std::string why = why_promise_forbids(record_, kind, node); !why.empty()) {
+    // Only an agreed promise names its operation. Otherwise the running operation is the better answer.
+    if (std::string why = why_promise_forbids(promotion(), kind, parts_.nodes.id(node));
+        !why.empty() && (promotion().operation != 0 || !moves_primary())) {
         return refuse(std::move(why));
     }
     if (names_node(missing_.primary) && !(is_promotion(kind) && options.force)) {
@@ -477,10 +479,12 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
         return {.code = AnswerCode::unavailable, .message = started.error().message};
     }
     loss_ = options.loss;
-    record_ = record_of_next(record_, operation_);
-    record_.peer = watchdog_ != nullptr ? watchdog_->self() : -1;
-    record_.asked = options.force;
-    record_.given_up_us = options.given_up_us;
+    record_ = {.published = operation_,
+               .peer = watchdog_ != nullptr ? watchdog_->self() : -1,
+               .asked = options.force,
+               .given_up_us = options.given_up_us,
+               .restart_timeout_ms = record_.restart_timeout_ms,
+               .restart_server = record_.restart_server};
     if (NodeObservation seen; restarts_primary()) {
         record_.restart_timeout_ms = options.restart.timeout.count();
         // A lost primary may start by itself before the command stops it, so a new start would prove nothing.
@@ -576,28 +580,12 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         update_record(report.step == OperationStep::hold);
         break;
     case OperationStep::promoting:
-        parts_.nodes.expect_promotion(report.node);
-        promotion_ = report.node;
-        check_promotion();
+        request_ = report;
+        parts_.nodes.choose_successor(report.node);
+        answer_request();
         break;
     case OperationStep::promoted:
-        // Do not return a restarted primary to service if an operator has detached it, or it has been replaced.
-        if (report.node >= 0 &&
-            !(operation_.kind == OperationKind::restart &&
-              (is_taken_out(report.node) || (former_primary_ >= 0 && former_primary_ != report.node)))) {
-            operation_.node = report.node;
-            former_primary_ = report.node;
-            if (watchdog_ != nullptr) {
-                parts_.nodes.nominate(report.node);
-                record_.promoted = true;
-            }
-            // A restarted primary needs no agreement. It must count as up at once: the last health check may have found
-            // it down, which would start a failover as soon as the restart ends.
-            if (watchdog_ == nullptr ||
-                (operation_.kind == OperationKind::restart && report.node == parts_.nodes.agreed_primary())) {
-                parts_.nodes.promote(report.node, operation_.old_primary);
-            }
-        }
+        on_promoted(report.node);
         take_step(report.step);
         break;
     case OperationStep::release: take_step(report.step); break;
@@ -623,7 +611,7 @@ void ClusterOperations::finish(OperationState state, std::string_view outcome) {
         record_loss(shared_, operation_.node,
                     fmt::format("node {} is the primary; {}", parts_.nodes.id(operation_.node), loss));
     }
-    promotion_ = -1;
+    request_.reset();
     take_step(state == OperationState::succeeded ? OperationStep::succeeded : OperationStep::failed);
     record_hold_time(); // with other pgbalancers, the release may not be agreed yet
     operation_.state = state;

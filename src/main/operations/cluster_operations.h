@@ -3,7 +3,7 @@
 // Changing servers takes long and may block, so each operation runs in its own process (src/failover), one at a time.
 // This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
 // node state, holds and history. failover_policy decides whether a failover is due, and hold_policy what is held.
-// operation_holds.cpp has the holds, the agreed promotion and canceling. agreed_operations.cpp has the watchdog's part.
+// operation_holds.cpp has the holds, promises and canceling. agreed_operations.cpp has the watchdog's part.
 // Supervisor only.
 //
 // While an operation runs, its process holds a lock on work_dir. If the process outlives its supervisor, it brings the
@@ -124,7 +124,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::string why_mode_is_refused(const Config &next) const;
 
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
-    // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
+    // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only resumes a promised
     // promotion. Returns when to call again if nothing changes.
     NextCheck check();
     // Returns true if `pid` was an operation's process. The caller must then call check().
@@ -139,7 +139,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // -- With other pgbalancers. `watchdog` must outlive this object. Nodes are named by index here, not by number.
     void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
     // Returns the operation as it should be proposed to the other pgbalancers.
-    const AgreedOperation &record() const { return record_; }
+    AgreedOperation record() const { return with_promise(record_, promotion()); }
     // Apply the agreed operation: take_over() on a follower or a new leader, on_agreed() on the established leader.
     void take_over(const AgreedOperation &agreed, bool leads);
     void on_agreed(const AgreedOperation &agreed);
@@ -147,11 +147,10 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void hold_for_new_primary(bool on);
     // The numbers that the agreed state has for nodes which this configuration lacks.
     struct MissingNodes {
-        NodeNumber promised = kNoNodeNumber; // valid while the promised node is kMissingNode
+        NodeNumber promised = kNoNodeNumber; // valid while a promise has no node
         NodeNumber primary = kNoNodeNumber;  // if set, writes are held here, and only a forced promotion may begin
     };
-    // `promised` is the index of the promised node, which a reload may have added, or else negative.
-    void note_missing(MissingNodes missing, int promised);
+    void note_missing(MissingNodes missing);
 
     std::string forecast() const override;
     bool running() const override { return pid_ != 0 || pending_start_; }
@@ -209,16 +208,20 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     HoldOwner hold_owner() const;
     std::string cluster_state() const;
 
+    // The promotion, whose record NodeTable owns
+    const Promotion &promotion() const { return parts_.nodes.promotion(); }
+    void answer_request();
+    void on_promoted(int node);
+    bool follow_promise();
+    void resume_promotion();
+
     // With other pgbalancers
     bool decides() const;
     NextCheck check_as_follower();
-    int unfinished_promotion();
-    bool resume_promotion();
     void update_record(bool at_once);
     void abandon_as_follower();
     void finish_takeover();
     void apply_agreed(const AgreedOperation &before);
-    void check_promotion();
     std::vector<NodeSnapshot> snapshots() const;
     bool is_taken_out(int node) const; // the node is draining or detached
 
@@ -229,26 +232,24 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
+    std::optional<OperationReportBody> request_; // its request for permission to promote, kept until that is answered
+    TimerEvent request_timer_;
+    std::chrono::nanoseconds resumes_at_{0}; // earliest time of the next attempt to keep a promise
     bool stopped_ = false;
     struct Cancellation {
         std::string cause; // such as "by request"
         bool force;
     };
     std::optional<Cancellation> canceled_; // set once the running operation has been asked to stop
-    AgreedOperation record_;               // also kept without other pgbalancers, because it owns the holds
+    AgreedOperation record_;               // also kept without other pgbalancers, because it has the operation's hold
 
     WatchdogClient *watchdog_ = nullptr;
     uint64_t agreed_holds_ = 0; // a hold ends only after agreement, when all pgbalancers know the primary
     MissingNodes missing_;
     std::optional<Options> pending_start_; // set while the operation waits to be agreed before it starts
-    int promotion_ = -1;                   // the node that the process has asked permission to promote; -1 = none
-    int agreed_promotion_ = -1;            // see AgreedOperation::promised
-    std::chrono::nanoseconds promotion_retry_at_{
-        0};                   // earliest time of the next attempt to complete an agreed promotion
-    bool abandoned_ = false;  // the running process was abandoned, and its outcome is ignored
+    bool abandoned_ = false;               // the running process was abandoned, and its outcome is ignored
     bool unfinished_ = false; // an operation inherited from an earlier leader must still be failed or restarted
     std::chrono::nanoseconds record_updated_at_{0}; // when the progress was last copied to record_
-    TimerEvent promotion_timer_;
 
     PrimaryWatch watch_;
     int watched_ = -1; // the primary that watch_ is tracking

@@ -16,21 +16,6 @@ uint64_t hold_reason(OperationKind kind) {
                                              : kHoldFailover;
 }
 
-// Returns `own`, the hold of an operation, together with the hold of the promise. A switchover's hold serves for both.
-uint64_t with_promise(const AgreedOperation &record, uint64_t own) {
-    return has_promise(record) && (own & kHoldSwitchover) == 0 ? own | kHoldFailover : own;
-}
-
-void forget_promise(AgreedOperation &record) {
-    record.promised = -1;
-    record.promised_by = 0;
-}
-
-// An earlier release does not record which operation has made the promise.
-uint64_t owner_of_promise(const AgreedOperation &record) {
-    return record.promised_by != 0 ? record.promised_by : record.published.id;
-}
-
 } // namespace
 
 // ---- The nodes of the agreed state ----
@@ -60,53 +45,41 @@ NodeNumber add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing) {
 
 // ---- The record ----
 
-std::string why_promise_forbids(const AgreedOperation &record, OperationKind kind, int node) {
-    if (!has_promise(record) || kind == OperationKind::restart ||
-        (kind == OperationKind::failover && node >= 0 && node == record.promised)) {
+std::string why_promise_forbids(const Promotion &promotion, OperationKind kind, NodeNumber node) {
+    if (!promotion.is_promised() || kind == OperationKind::restart ||
+        (kind == OperationKind::failover && names_node(node) && node == promotion.node)) {
         return {};
     }
+    if (promotion.operation == 0) {
+        return fmt::format("the promotion of node {} is unfinished: wait for it, or cancel it", promotion.node);
+    }
     return fmt::format("the promotion that operation {} began is unfinished: wait for it, or cancel that operation",
-                       owner_of_promise(record));
+                       promotion.operation);
 }
 
-AgreedOperation record_of_next(const AgreedOperation &before, const Operation &next) {
-    AgreedOperation record{.published = next,
-                           .promised = before.promised,
-                           .promised_by = has_promise(before) ? owner_of_promise(before) : 0,
-                           .restart_timeout_ms = before.restart_timeout_ms,
-                           .restart_server = before.restart_server};
-    record.hold = with_promise(record, 0);
+void apply_step(AgreedOperation &record, OperationStep step) {
+    if (step != OperationStep::progress && step != OperationStep::promoting) {
+        record.hold = step == OperationStep::hold ? hold_reason(record.published.kind) : 0;
+    }
+}
+
+// A switchover's hold also serves for the promise.
+AgreedOperation with_promise(AgreedOperation record, const Promotion &promotion) {
+    if (promotion.is_promised() && (record.hold & kHoldSwitchover) == 0) {
+        record.hold |= kHoldFailover;
+    }
     return record;
 }
 
-void apply_step(AgreedOperation &record, OperationStep step, int node) {
-    const OperationKind kind = record.published.kind;
-    switch (step) {
-    case OperationStep::progress: return;
-    case OperationStep::hold: record.hold = with_promise(record, hold_reason(kind)); return;
-    case OperationStep::promoting:
-        record.promised_by = has_promise(record) ? owner_of_promise(record) : record.published.id;
-        record.promised = node;
-        return;
-    case OperationStep::promoted:
-    case OperationStep::release:
-        if (is_promotion(kind)) {
-            forget_promise(record);
-        }
-        break;
-    case OperationStep::succeeded:
-    case OperationStep::failed: break;
+AgreedOperation without_promise(AgreedOperation record, const Promotion &promotion) {
+    if (promotion.is_promised()) {
+        record.hold &= ~uint64_t{kHoldFailover};
     }
-    record.hold = with_promise(record, 0);
-}
-
-void end_promise(AgreedOperation &record) {
-    forget_promise(record);
-    record.hold &= kHoldRestart;
+    return record;
 }
 
 uint64_t session_holds(const AgreedOperation &record) {
-    return with_promise(record, drains_standby(record) ? record.hold & ~uint64_t{kHoldRestart} : record.hold);
+    return drains_standby(record) ? record.hold & ~uint64_t{kHoldRestart} : record.hold;
 }
 
 bool drains_standby(const AgreedOperation &record) {
@@ -115,27 +88,17 @@ bool drains_standby(const AgreedOperation &record) {
            (record.hold & kHoldRestart) != 0;
 }
 
-// ---- A promise without a running operation ----
-
-PromiseStep decide_promise(const AgreedOperation &record, const PromiseSituation &now) {
-    return !has_promise(record)              ? PromiseStep::none
-           : record.promised == kMissingNode ? PromiseStep::wait
-           : record.promised == now.primary  ? PromiseStep::kept
-           : now.is_lost                     ? PromiseStep::lost
-                                             : PromiseStep::promote;
-}
-
 // ---- Canceling ----
 
-CancelStep decide_cancel(const AgreedOperation &record, const CancelSituation &now) {
-    const Operation &last = record.published;
+CancelStep decide_cancel(const Operation &last, const Promotion &promotion, const CancelSituation &now) {
     const bool names_last = now.operation == 0 || now.operation == last.id;
     if (now.is_running && names_last) {
         return CancelStep::stop_operation;
     }
     // Each attempt to keep a promise has its own number. Any of them stands for the promise.
-    const bool names_promise = names_last || (now.operation >= owner_of_promise(record) && now.operation < last.id);
-    if (!has_promise(record) || !names_promise) {
+    const bool names_promise =
+        names_last || (promotion.operation != 0 && now.operation >= promotion.operation && now.operation < last.id);
+    if (!promotion.is_promised() || !names_promise) {
         return CancelStep::nothing;
     }
     if (now.is_running && is_promotion(last.kind)) {
@@ -146,20 +109,24 @@ CancelStep decide_cancel(const AgreedOperation &record, const CancelSituation &n
 
 // ---- Naming the owner ----
 
-HoldOwner describe_hold(const AgreedOperation &record, NodeNumber promised_number) {
+HoldOwner describe_hold(const AgreedOperation &record, const Promotion &promotion, NodeNumber missing) {
     const Operation &last = record.published;
     HoldOwner owner;
     std::string text;
-    const bool is_first_attempt = last.id == owner_of_promise(record) && last.state == OperationState::running;
-    if (has_promise(record) && !is_first_attempt) {
-        owner.operation = owner_of_promise(record);
+    const bool is_running = last.state == OperationState::running;
+    if (promotion.operation != 0 && !(is_running && last.id == promotion.operation)) {
+        const bool is_missing = !names_node(promotion.node);
+        owner.operation = promotion.operation;
         owner.is_stuck = true;
-        text = fmt::format("the pgbalancers agreed to promote node {} (operation {}), but {}", promised_number,
-                           owner.operation,
-                           record.promised == kMissingNode ? "that node is missing from this configuration"
-                                                           : "the promotion has not succeeded yet");
-    } else if ((record.hold & kHoldFailover) != 0 &&
-               !(last.state == OperationState::running && is_promotion(last.kind))) {
+        text = fmt::format("the pgbalancers agreed to promote node {} (operation {}), but {}",
+                           is_missing ? missing : promotion.node, owner.operation,
+                           is_missing ? "that node is missing from this configuration"
+                                      : "the promotion has not succeeded yet");
+    } else if (promotion.is_promised() && !is_running) {
+        owner.operation = last.id;
+        text = fmt::format("the primary is back, but node {} may still be promoting", promotion.node);
+    } else if ((record.hold & kHoldFailover) != 0 && !promotion.is_promised() &&
+               !(is_running && is_promotion(last.kind))) {
         text = "the pgbalancers are changing to a primary that was promoted outside pgbalancer";
     } else if (session_holds(record) != 0) {
         owner.operation = last.id;

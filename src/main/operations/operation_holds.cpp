@@ -1,5 +1,5 @@
-// operation_holds.cpp: the part of ClusterOperations that applies hold_policy.h: the holds of the operations, the
-// promotion that the pgbalancers have agreed on, and canceling either.
+// operation_holds.cpp: the part of ClusterOperations that applies hold_policy.h: the holds of the operations and
+// of a promise, the operations' part in a promotion, and canceling.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/operations/cluster_operations.h"
@@ -32,9 +32,8 @@ int64_t microseconds_since(std::chrono::nanoseconds time) {
 
 void ClusterOperations::take_step(OperationStep step) {
     update_record(true);
-    if (step == OperationStep::release && is_promotion(operation_.kind) &&
-        (has_promise(record_) || watchdog_ == nullptr)) {
-        parts_.nodes.expect_no_promotion();
+    if (step == OperationStep::release && is_promotion(operation_.kind)) {
+        parts_.nodes.note_promotion({PromotionEvent::given_up});
     }
     apply_step(record_, step);
     if (step == OperationStep::hold) {
@@ -52,7 +51,7 @@ void ClusterOperations::take_step(OperationStep step) {
 }
 
 void ClusterOperations::hold_for_new_primary(bool on) {
-    const bool has_other_owner = has_promise(record_) || moves_primary();
+    const bool has_other_owner = promotion().is_promised() || moves_primary();
     if (!has_other_owner && on != ((record_.hold & kHoldFailover) != 0)) {
         record_.hold ^= kHoldFailover;
         if (on) {
@@ -64,8 +63,8 @@ void ClusterOperations::hold_for_new_primary(bool on) {
 
 // Publishes the holds of all owners. A new hold begins before an old one ends, so no session slips through.
 void ClusterOperations::apply_holds() {
-    uint64_t reasons = session_holds(record_) | agreed_holds_;
-    if (names_node(missing_.primary) || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
+    uint64_t reasons = session_holds(record()) | agreed_holds_;
+    if (names_node(missing_.primary)) {
         reasons |= kHoldFailover;
     }
     // While the end of a hold waits for agreement, its last owner stays published.
@@ -88,8 +87,7 @@ void ClusterOperations::apply_holds() {
 
 HoldOwner ClusterOperations::hold_owner() const {
     if (!names_node(missing_.primary)) {
-        return describe_hold(record_,
-                             record_.promised == kMissingNode ? missing_.promised : parts_.nodes.id(record_.promised));
+        return describe_hold(record(), promotion(), missing_.promised);
     }
     HoldOwner owner{.is_stuck = true, .text = {}};
     owner.text.set(fmt::format("the other pgbalancers use node {} as the primary, but that node is missing from this "
@@ -126,94 +124,110 @@ std::string ClusterOperations::why_needed(int node) const {
         return fmt::format("a {} is running (operation {})", name_of(last.kind), last.id);
     }
     const bool awaits_agreement =
-        record_.promoted && node == parts_.nodes.nominee() && node != parts_.nodes.agreed_primary();
-    return node == record_.promised || awaits_agreement ? "its agreed promotion is unfinished" : "";
+        promotion().stage == PromotionStage::promoted && node != parts_.nodes.agreed_primary();
+    const bool is_unfinished = promotion().is_promised() || awaits_agreement;
+    return is_unfinished && parts_.nodes.id(node) == promotion().node ? "its promotion is unfinished" : "";
 }
 
-// ---- The agreed promotion ----
-
-void ClusterOperations::note_missing(MissingNodes missing, int promised) {
+void ClusterOperations::note_missing(MissingNodes missing) {
     missing_ = missing;
-    if (record_.promised == kMissingNode && promised >= 0) {
-        record_.promised = promised;
-    }
     apply_holds();
 }
 
-// Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
-// have agreed on that node. A single pgbalancer first saves its state, so that it knows of the promotion after a crash.
-// Polls until then.
-void ClusterOperations::check_promotion() {
-    if (promotion_ < 0 || !link_) {
+// ---- The promotion ----
+
+// Permits the operation's process to promote a node once that choice would survive a crash. A single pgbalancer saves
+// it. Several agree on a promise, after all have stopped writing to the old primary. Polls until then.
+void ClusterOperations::answer_request() {
+    if (!request_ || !link_) {
         return;
     }
-    const bool may_begin = watchdog_ != nullptr && shared_.peers_comply();
-    if (may_begin) {
-        apply_step(record_, OperationStep::promoting, promotion_);
+    const int node = request_->node;
+    const bool all_hold = watchdog_ != nullptr && shared_.peers_comply();
+    if (all_hold) {
+        parts_.nodes.note_promotion(
+            {PromotionEvent::promised, {.node = parts_.nodes.id(node), .operation = operation_.id}});
     }
     if (watchdog_ == nullptr ? !parts_.nodes.must_be_saved()
-                             : may_begin && agreed_promotion_ == promotion_ && watchdog_->leads()) {
+                             : all_hold && watchdog_->promised_node() == node && watchdog_->leads()) {
         if (!link_->send(ControlType::proceed)) {
             log_at(LogLevel::error, "could not send a message to the operation's process");
         }
-        promotion_ = -1;
+        request_.reset();
         return;
     }
-    promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
+    request_timer_.arm<&ClusterOperations::answer_request>(parts_.loop, kPromotionWait, this);
 }
 
-// Returns the standby whose promotion has begun but not finished, or -1.
-// Also clears the watchdog's record if the promotion has succeeded, or if a majority finds the standby down.
-int ClusterOperations::unfinished_promotion() {
-    if (watchdog_ == nullptr) {
-        apply_holds(); // the node table may have begun the hold, or removed its reason
-        return parts_.nodes.unsettled_promotion();
+// The operation has promoted the node, or has restarted it as the primary.
+void ClusterOperations::on_promoted(int node) {
+    const bool is_restart = operation_.kind == OperationKind::restart;
+    // Do not return a restarted primary to service if an operator has detached it, or it has been replaced.
+    if (node < 0 || (is_restart && (is_taken_out(node) || (former_primary_ >= 0 && former_primary_ != node)))) {
+        return;
     }
-    const int node = record_.promised;
-    const bool is_lost =
-        node >= 0 && snapshots()[node].status == NodeStatus::down && watchdog_->majority_finds_lost(node);
-    switch (decide_promise(record_, {.primary = shared_.primary_node(), .is_lost = is_lost})) {
+    operation_.node = former_primary_ = node;
+    record_.promoted = watchdog_ != nullptr;
+    // A restarted primary needs no agreement. It must count as up at once: the last health check may have found it
+    // down, which would start a failover as soon as the restart ends.
+    const bool needs_agreement = watchdog_ != nullptr && !(is_restart && node == parts_.nodes.agreed_primary());
+    if (!is_restart || (needs_agreement && !promotion().is_promised())) {
+        parts_.nodes.note_promotion({PromotionEvent::promoted, {.node = parts_.nodes.id(node)}});
+    }
+    if (!needs_agreement) {
+        parts_.nodes.promote(node, operation_.old_primary);
+    }
+}
+
+// Acts on a promise that no operation is working on. Returns true while a promise keeps other operations from starting.
+bool ClusterOperations::follow_promise() {
+    if (!promotion().is_promised() || running()) {
+        // A single pgbalancer keeps watching the old primary, because it fails over if that is lost again.
+        return promotion().is_promised() && watchdog_ != nullptr;
+    }
+    const int node = parts_.nodes.find_id(promotion().node);
+    const bool is_lost = watchdog_ != nullptr && node >= 0 && snapshots()[node].status == NodeStatus::down &&
+                         watchdog_->majority_finds_lost(node);
+    const NodeNumber primary = parts_.nodes.id(shared_.primary_node());
+    switch (decide_promise(promotion(), {.primary = primary, .is_alone = watchdog_ == nullptr, .is_lost = is_lost})) {
     case PromiseStep::none:
-    case PromiseStep::wait: return -1;
+    case PromiseStep::wait: break;
+    case PromiseStep::kept: parts_.nodes.note_promotion({PromotionEvent::kept}); break;
+    case PromiseStep::suspend: parts_.nodes.note_promotion({PromotionEvent::suspended}); break;
+    case PromiseStep::resume: resume_promotion(); break;
     case PromiseStep::lost:
         log_at(LogLevel::warning,
                "the node chosen for promotion is also lost; another standby may be promoted instead");
-        parts_.nodes.expect_no_promotion();
-        [[fallthrough]];
-    case PromiseStep::kept:
-        end_promise(record_);
-        apply_holds();
-        return -1;
-    case PromiseStep::promote: break;
+        parts_.nodes.note_promotion({PromotionEvent::given_up});
+        break;
     }
-    return node;
+    apply_holds();
+    return promotion().is_promised();
 }
 
-// Resumes a promotion that is unfinished. Returns true while that keeps other operations from starting.
-bool ClusterOperations::resume_promotion() {
-    const int node = running() ? -1 : unfinished_promotion();
-    if (node < 0) {
-        return has_promise(record_);
+void ClusterOperations::resume_promotion() {
+    if (monotonic_now() < resumes_at_) {
+        return;
     }
-    if (monotonic_now() >= promotion_retry_at_) {
-        promotion_retry_at_ = monotonic_now() + kPromotionRetry;
-        const int former = watchdog_ == nullptr ? shared_.primary_node() : former_primary_;
-        const int old_primary = node == former ? -1 : former;
-        const StartResult begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
-        log_at(LogLevel::notice, "resuming a promotion that {}: {}",
-               watchdog_ == nullptr ? "may still be pending" : "the pgbalancers agreed on", begun.message);
-    }
-    return true;
+    resumes_at_ = monotonic_now() + kPromotionRetry;
+    const int node = parts_.nodes.find_id(promotion().node);
+    const int former = watchdog_ == nullptr ? shared_.primary_node() : former_primary_;
+    const StartResult begun =
+        begin(OperationKind::failover, node, node == former ? -1 : former, {.force = true, .resumes = true});
+    log_at(LogLevel::notice, "resuming a promotion that {}: {}",
+           watchdog_ == nullptr ? "may still be pending" : "the pgbalancers agreed on", begun.message);
 }
 
 // ---- Canceling ----
 
 CancelStep ClusterOperations::cancel_step(uint64_t id, bool force) const {
     NodeObservation seen;
-    const bool is_standby = record_.promised >= 0 && shared_.read_observation(record_.promised, seen) &&
-                            seen.outcome == CheckOutcome::answered && seen.in_recovery;
+    const int node = parts_.nodes.find_id(promotion().node);
+    const bool is_standby =
+        node >= 0 && shared_.read_observation(node, seen) && seen.outcome == CheckOutcome::answered && seen.in_recovery;
     return decide_cancel(
-        record_, {.operation = id, .force = force, .is_running = running() && !abandoned_, .is_standby = is_standby});
+        record_.published, promotion(),
+        {.operation = id, .force = force, .is_running = running() && !abandoned_, .is_standby = is_standby});
 }
 
 Operations::StartResult ClusterOperations::cancel(uint64_t id, bool force) {
@@ -225,7 +239,7 @@ Operations::StartResult ClusterOperations::cancel(uint64_t id, bool force) {
         give_up_promise();
         return {.code = AnswerCode::done,
                 .id = record_.published.id,
-                .message = fmt::format("the agreed promotion was given up; {}", cluster_state())};
+                .message = fmt::format("the promotion was given up; {}", cluster_state())};
     case CancelStep::needs_force: return {.code = AnswerCode::conflict, .message = kNeedsForce};
     case CancelStep::nothing: break;
     }
@@ -249,9 +263,8 @@ void ClusterOperations::stop_running(std::string_view cause, bool force) {
 }
 
 void ClusterOperations::give_up_promise() {
-    log_at(LogLevel::warning, "the promotion that the pgbalancers agreed on is given up by request");
-    parts_.nodes.expect_no_promotion();
-    end_promise(record_);
+    log_at(LogLevel::warning, "the unfinished promotion is given up by request");
+    parts_.nodes.note_promotion({PromotionEvent::given_up});
     apply_holds();
 }
 
@@ -271,7 +284,7 @@ Operations::StartResult ClusterOperations::cancel_outcome(uint64_t id) const {
     if (canceled.state == OperationState::succeeded) {
         return answer(AnswerCode::conflict, "could no longer be canceled, and has succeeded");
     }
-    if (is_promotion(canceled.kind) && has_promise(record_) && record_.promised_by <= id) {
+    if (is_promotion(canceled.kind) && promotion().is_promised() && promotion().operation <= id) {
         return answer(AnswerCode::conflict, fmt::format("has stopped, but {}", kNeedsForce));
     }
     if (canceled.kind == OperationKind::recovery) {

@@ -163,7 +163,7 @@ OperationTakeover decide_operation_takeover(const AgreedOperation &left, const T
     if (!asked) {
         return {.step = TakeoverStep::fail, .why = cause};
     }
-    if (left.published.node < 0 || now.primary < 0 || now.primary == left.published.node || left.promised >= 0) {
+    if (left.published.node < 0 || now.primary < 0 || now.primary == left.published.node || now.has_promise) {
         return {.step = TakeoverStep::fail, .why = fmt::format("{}, and there is no primary to recover from", cause)};
     }
     if (left.attempt >= kMaxAttempts) {

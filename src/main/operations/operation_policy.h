@@ -137,6 +137,7 @@ struct TakeoverSituation {
     int self = -1;            // this pgbalancer's number
     int primary = -1;         // index of the primary; -1 = none
     bool has_process = false; // this pgbalancer's process for the operation still runs, or has reported its outcome
+    bool has_promise = false; // a promotion is promised, so the primary may change
 };
 
 enum class TakeoverStep : uint8_t {

@@ -356,13 +356,16 @@ int WatchdogClient::index_of(NodeNumber agreed_number) const {
                                                                         parts_.nodes.saved_nodes().nodes));
 }
 
-// Returns the agreed operation, with indexes in the node table instead of node numbers.
+int WatchdogClient::promised_node() const {
+    const Promotion &agreed = agreed_.state.nodes.history.promotion;
+    return agreed.is_promised() ? index_of(agreed.node) : -1;
+}
+
+// Returns the agreed operation, with indexes in the node table instead of node numbers. An earlier release may have
+// dropped the hold of a promise.
 AgreedOperation WatchdogClient::agreed_operation() const {
-    AgreedOperation operation =
-        convert_nodes(agreed_.state.operation, [this](NodeNumber number) { return index_of(number); });
-    const bool is_promised = names_node(agreed_.state.operation.promised);
-    operation.promised = is_promised && operation.promised < 0 ? kMissingNode : operation.promised;
-    return operation;
+    return with_promise(convert_nodes(agreed_.state.operation, [this](NodeNumber number) { return index_of(number); }),
+                        agreed_.state.nodes.history.promotion);
 }
 
 // Notes whether this configuration lacks the promised node or the agreed primary. The primary begins to be missing only
@@ -381,10 +384,17 @@ void WatchdogClient::find_missing_nodes(bool adopts) {
     const bool is_other = adopts && parts_.config.backend_discovery.empty() &&
                           (parts_.nodes.id(own) != cluster.primary || std::ranges::any_of(cluster.nodes, is_replaced));
     missing_primary_ = is_other || missing_primary_ ? if_missing(cluster.primary) : std::nullopt;
-    const NodeNumber promised = agreed_.state.operation.promised;
+    const NodeNumber promised = cluster.history.promotion.node;
     missing_promised_ = if_missing(promised).value_or(SavedNode{.id = promised, .hostname = {}});
+    if (lacks_promised_node() && promised_node() >= 0) { // a reload has added the node
+        parts_.nodes.note_promotion({PromotionEvent::promised, {.node = parts_.nodes.id(promised_node())}});
+    }
     parts_.operations.note_missing(
-        {.promised = promised, .primary = missing_primary_ ? missing_primary_->id : kNoNodeNumber}, index_of(promised));
+        {.promised = promised, .primary = missing_primary_ ? missing_primary_->id : kNoNodeNumber});
+}
+
+bool WatchdogClient::lacks_promised_node() const {
+    return parts_.nodes.promotion().is_promised() && !names_node(parts_.nodes.promotion().node);
 }
 
 // ---- Proposing changes ----
@@ -466,7 +476,7 @@ ClusterState WatchdogClient::local_state() const {
     const ClusterState &agreed = agreed_.state;
     const NodeTable &nodes = parts_.nodes;
     const auto number_at = [&nodes](int index) { return nodes.id(index); };
-    const AgreedOperation &operation = parts_.operations.record();
+    const AgreedOperation operation = parts_.operations.record();
     ClusterState state{.nodes = nodes.saved_nodes(),
                        .operation = convert_nodes(operation, number_at),
                        .schedules = {},
@@ -479,8 +489,8 @@ ClusterState WatchdogClient::local_state() const {
                                          (operation.promoted && operation.published.node == primary));
     state.nodes.primary =
         missing_primary_ && !is_new ? add_missing_node(state.nodes.nodes, *missing_primary_) : nodes.id(primary);
-    if (operation.promised == kMissingNode) {
-        state.operation.promised = add_missing_node(state.nodes.nodes, missing_promised_);
+    if (lacks_promised_node()) {
+        state.nodes.history.promotion.node = add_missing_node(state.nodes.nodes, missing_promised_);
     }
     for (const Schedule &schedule : shared_.schedules()) {
         state.last_schedule = std::max(state.last_schedule, schedule.id);
@@ -493,23 +503,23 @@ ClusterState WatchdogClient::local_state() const {
 bool WatchdogClient::wants_other_primary() const {
     const int nominee = parts_.nodes.nominee();
     const int agreed = parts_.nodes.agreed_primary();
-    const AgreedOperation &operation = parts_.operations.record();
-    if (agreed < 0 || nominee < 0 || nominee == agreed || (operation.promoted && operation.published.node == nominee)) {
+    const Promotion &promotion = parts_.nodes.promotion();
+    if (agreed < 0 || nominee < 0 || nominee == agreed || promotion.stage == PromotionStage::promoted) {
         return false;
     }
     NodeSnapshot now;
     const bool answers =
         shared_.read_node(agreed, now) && (now.status == NodeStatus::up || now.status == NodeStatus::quarantined);
-    return answers || nominee == operation.promised || majority_finds_lost(agreed);
+    const bool is_promised = promotion.is_promised() && promotion.node == parts_.nodes.id(nominee);
+    return answers || is_promised || majority_finds_lost(agreed);
 }
 
 // Returns the primary to propose. It changes only when no pgbalancer can write to the agreed one any more.
 int WatchdogClient::primary_to_agree() const {
     const int nominee = parts_.nodes.nominee();
     const int agreed = parts_.nodes.agreed_primary();
-    const AgreedOperation &operation = parts_.operations.record();
-    const bool promoted = operation.promoted && operation.published.node == nominee;
-    const bool is_held = session_holds(operation) != 0 && shared_.peers_comply() &&
+    const bool promoted = parts_.nodes.promotion().stage == PromotionStage::promoted;
+    const bool is_held = session_holds(parts_.operations.record()) != 0 && shared_.peers_comply() &&
                          shared_.watchdog().hold_revision.load(std::memory_order_relaxed) != 0;
     return agreed < 0 || promoted || (is_held && wants_other_primary()) ? nominee : agreed;
 }
@@ -585,7 +595,7 @@ bool WatchdogClient::is_in_force() {
 
 // Returns true if no local work that the adopted state holds back is still running.
 bool WatchdogClient::complies() const {
-    const AgreedOperation &operation = parts_.operations.record();
+    const AgreedOperation operation = parts_.operations.record();
     const bool restarts = drains_standby(operation) && operation.published.node >= 0;
     if (operation.hold == 0 && parts_.nodes.is_draining()) {
         return false; // an unfinished drain delays compliance, but never an operation's hold

@@ -133,6 +133,8 @@ class WatchdogClient {
     int self() const { return parts_.config.pgbalancer_node_id; } // number of this pgbalancer
     // Returns true if this instance is the leader and its mandate is valid, so that no other can be the leader now.
     bool leads() const;
+    // Returns the index of the node whose promise is agreed, or -1 if there is none or this configuration lacks it.
+    int promised_node() const;
     // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
     // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
     bool majority_finds_lost(int node) const;
@@ -176,6 +178,7 @@ class WatchdogClient {
     int index_of(NodeNumber agreed_number) const;
     AgreedOperation agreed_operation() const;
     void find_missing_nodes(bool adopts);
+    bool lacks_promised_node() const;
     void read_parameters();
 
     // Proposing changes
@@ -209,7 +212,7 @@ class WatchdogClient {
     std::string misnumbered_;             // see NodeTable::Adoption
     // Agreed nodes that this configuration lacks. As the leader, this instance still proposes them in their roles.
     std::optional<SavedNode> missing_primary_;
-    SavedNode missing_promised_; // valid while the promised node is kMissingNode
+    SavedNode missing_promised_; // valid while a promise has no node
     uint64_t seen_events_ = 0;   // agreed events up to this revision are in the history
 
     bool leads_ = false;          // this instance is the leader and knows all earlier agreements; see also leads()

@@ -4,7 +4,7 @@
 // 1. auto_recovery never overwrites the last copy of a commit that was acknowledged under synchronous replication, or
 //    of a commit on a server that was promoted by hand. Only --force or a requested recovery gives such a commit up.
 // 2. Writes never go to a server that lacks an acknowledged synchronous commit.
-// 3. Two servers never take pgbalancer's writes at the same time, and none does while an agreed promotion is open.
+// 3. Two servers never take pgbalancer's writes at the same time, and none does while a promotion is promised.
 // 4. Health is not `ok` while writes wait for a primary or a mandate, or for a hold that has lasted 2 s.
 // 5. When all is repaired, the cluster takes writes again, if necessary after the requests that the manual names.
 //    With synchronous_mode it needs no request, unless an operator has overruled pgbalancer, or strict mode has
@@ -316,8 +316,8 @@ class Cluster {
             if (server >= 0 && writer >= 0 && server != writer) {
                 servers_.violate(fmt::format("two servers take writes: {} and {}", writer, server));
             }
-            if (server >= 0 && has_promise(instance->operations.record())) {
-                servers_.violate(fmt::format("writes are not held for an agreed promotion: server {}", server));
+            if (server >= 0 && instance->nodes.promotion().is_promised()) {
+                servers_.violate(fmt::format("writes are not held for a promised promotion: server {}", server));
             }
             writer = server >= 0 ? server : writer;
         }

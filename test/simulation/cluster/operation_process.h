@@ -306,7 +306,7 @@ class OperationProcess final : private Surroundings {
                    current_snapshot(*segment_, node).status != NodeStatus::up;
         });
         const std::vector<BackendConfig> &backends = context_.config.backends;
-        const NodeNumber successor = segment_->accepted_history().successor;
+        const NodeNumber successor = segment_->accepted_history().successor();
         if (const int node = context_.operation.node; context_.force && !context_.resumes) {
             if (backends[node].id == successor || servers_[server_of_[node]].is_primary()) {
                 servers_.give_up_what_lacks(server_of_[node]);

@@ -96,7 +96,7 @@ TEST(a_server_is_related_to_the_record) {
 
 TEST(only_the_successor_may_lack_the_last_position) {
     AcceptedHistory accepted = kAccepted;
-    accepted.successor = NodeNumber{2};
+    accepted.promotion.node = NodeNumber{2};
     assert_true(relate(accepted, a_primary(2, 3, 850, third_from(800))) == Relation::ahead);
     assert_true(relate(accepted, a_primary(0, 3, 850, third_from(800))) == Relation::diverged);
 }
@@ -119,25 +119,15 @@ TEST(another_server_may_show_more_than_the_record) {
 TEST(only_a_promotion_by_pgbalancer_gives_up_a_tail) {
     const ServerHistory promoted = promoted_at(900, a_primary(2, 3, 950));
     AcceptedHistory expecting = kAccepted;
-    expecting.successor = NodeNumber{2};
-    expecting.gives_up_tail = true;
-    expecting.promotion_us = 1;
+    expecting.promotion = {.node = NodeNumber{2}, .gives_up_tail = true, .time_us = 1};
     const AcceptedHistory by_failover = advance(expecting, promoted);
     const AcceptedHistory by_hand = advance(kAccepted, promoted);
     const ServerHistory old = a_primary(1, 2, 990, kSecond);
     assert_true(by_failover.timeline == 3 && by_failover.lsn == 950 && by_failover.writer == NodeNumber{2});
-    assert_true(!names_node(by_failover.successor) && by_failover.generation == kAccepted.generation);
+    assert_true(by_failover.generation == kAccepted.generation);
     assert_true(relate(by_failover, a_standby(2, 901)) == Relation::diverged);
     assert_true(why_not_overwritten(by_failover, old, false).empty());
     assert_true(why_not_overwritten(by_hand, old, false).starts_with("no failover by pgbalancer"));
-}
-
-TEST(a_new_timeline_of_the_old_primary_ends_the_expected_promotion) {
-    AcceptedHistory expecting = kAccepted;
-    expecting.writer = NodeNumber{1};
-    expecting.successor = NodeNumber{0};
-    assert_true(advance(expecting, a_primary(1, 2, 950)).successor == NodeNumber{0});
-    assert_true(advance(expecting, a_primary(1, 3, 990, third_from(900))).successor == kNoNodeNumber);
 }
 
 TEST(an_imposed_primary_starts_a_new_generation) {

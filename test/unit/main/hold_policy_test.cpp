@@ -1,4 +1,4 @@
-// Who owns the hold on writes, what ends it, and what a leader does with an agreed promotion.
+// Who owns the hold on writes, what ends it, and what a promise forbids.
 #include "main/operations/hold_policy.h"
 
 #include <vector>
@@ -19,21 +19,14 @@ Operation operation(uint64_t id, OperationKind kind, int node) {
 }
 
 // Operation 5 was to promote node 1, and has failed after the pgbalancers agreed on that.
-AgreedOperation failed_promotion(OperationKind kind = OperationKind::failover) {
-    AgreedOperation record = record_of_next({}, operation(5, kind, 1));
-    apply_step(record, OperationStep::hold);
-    apply_step(record, OperationStep::promoting, 1);
-    apply_step(record, OperationStep::failed);
-    record.published.state = OperationState::failed;
-    return record;
-}
+constexpr Promotion kPromise{.stage = PromotionStage::promised, .node = NodeNumber{1}, .operation = 5};
 
 } // namespace
 
 TEST(an_operation_without_a_promise_ends_its_own_hold) {
     for (const OperationKind kind : {OperationKind::failover, OperationKind::switchover, OperationKind::restart}) {
         for (const OperationStep end : {OperationStep::promoted, OperationStep::release, OperationStep::failed}) {
-            AgreedOperation record = record_of_next({}, operation(1, kind, 0));
+            AgreedOperation record{.published = operation(1, kind, 0)};
             apply_step(record, OperationStep::hold);
             assert_true(session_holds(record) != 0);
             apply_step(record, end);
@@ -42,58 +35,42 @@ TEST(an_operation_without_a_promise_ends_its_own_hold) {
     }
 }
 
-TEST(no_step_of_a_restart_ends_a_promise) {
-    for (const OperationKind promoter : {OperationKind::failover, OperationKind::switchover}) {
-        for (const int node : {0, 2}) {
-            AgreedOperation record =
-                record_of_next(failed_promotion(promoter), operation(6, OperationKind::restart, node));
-            for (const OperationStep step : {OperationStep::progress, OperationStep::hold, OperationStep::promoted,
-                                             OperationStep::release, OperationStep::succeeded}) {
-                apply_step(record, step, node);
-                assert_true((session_holds(record) & kHoldFailover) != 0 && record.promised == 1);
-                assert_true(drains_standby(record) == (node == 2 && step == OperationStep::hold));
-            }
+TEST(no_step_of_a_restart_ends_the_hold_of_a_promise) {
+    for (const int node : {0, 2}) {
+        AgreedOperation record{.published = operation(6, OperationKind::restart, node)};
+        for (const OperationStep step : {OperationStep::progress, OperationStep::hold, OperationStep::promoted,
+                                         OperationStep::release, OperationStep::succeeded}) {
+            apply_step(record, step);
+            assert_true((session_holds(with_promise(record, kPromise)) & kHoldFailover) != 0);
+            assert_true(drains_standby(record) == (node == 2 && step == OperationStep::hold));
         }
     }
 }
 
 TEST(the_end_of_a_promise_leaves_the_hold_of_a_restart) {
-    AgreedOperation record = record_of_next(failed_promotion(), operation(6, OperationKind::restart, 0));
+    AgreedOperation record{.published = operation(6, OperationKind::restart, 0)};
     apply_step(record, OperationStep::hold);
-    end_promise(record);
-    assert_int_equal(session_holds(record), kHoldRestart);
+    assert_int_equal(session_holds(without_promise(with_promise(record, kPromise), kPromise)), kHoldRestart);
 }
 
 TEST(only_the_promised_promotion_and_restarts_may_begin) {
-    const AgreedOperation record = failed_promotion();
-    assert_true(why_promise_forbids(record, OperationKind::failover, 1).empty());
-    assert_true(why_promise_forbids(record, OperationKind::restart, 2).empty());
-    assert_false(why_promise_forbids(record, OperationKind::failover, 2).empty());
-    assert_false(why_promise_forbids(record, OperationKind::failover, -1).empty());
-    assert_false(why_promise_forbids(record, OperationKind::switchover, 1).empty());
-    assert_false(why_promise_forbids(record, OperationKind::recovery, 1).empty());
-}
-
-TEST(a_leader_keeps_the_promise_or_waits) {
-    AgreedOperation record = failed_promotion();
-    assert_true(decide_promise({}, {}) == PromiseStep::none);
-    assert_true(decide_promise(record, {.primary = 0}) == PromiseStep::promote);
-    assert_true(decide_promise(record, {.primary = 1}) == PromiseStep::kept);
-    assert_true(decide_promise(record, {.is_lost = true}) == PromiseStep::lost);
-    record.promised = kMissingNode;
-    assert_true(decide_promise(record, {.is_lost = true}) == PromiseStep::wait);
+    assert_true(why_promise_forbids(kPromise, OperationKind::failover, NodeNumber{1}).empty());
+    assert_true(why_promise_forbids(kPromise, OperationKind::restart, NodeNumber{2}).empty());
+    assert_false(why_promise_forbids(kPromise, OperationKind::failover, NodeNumber{2}).empty());
+    assert_false(why_promise_forbids(kPromise, OperationKind::failover, kNoNodeNumber).empty());
+    assert_false(why_promise_forbids(kPromise, OperationKind::switchover, NodeNumber{1}).empty());
+    assert_false(why_promise_forbids(kPromise, OperationKind::recovery, NodeNumber{1}).empty());
 }
 
 TEST(any_attempt_stands_for_the_promise_in_a_cancel_request) {
     using enum CancelStep;
-    const AgreedOperation retry = record_of_next(failed_promotion(), operation(7, OperationKind::failover, 1));
-    const AgreedOperation restart = record_of_next(failed_promotion(), operation(7, OperationKind::restart, 2));
+    const Operation retry = operation(7, OperationKind::failover, 1);
+    const Operation restart = operation(7, OperationKind::restart, 2);
     const struct {
-        AgreedOperation record;
+        Operation last;
         CancelSituation now;
         CancelStep step;
     } cases[] = {
-        {{}, {}, nothing},
         {retry, {.operation = 5, .is_running = true}, stop_operation},
         {retry, {.operation = 6, .is_standby = true}, end_promise},
         {retry, {.operation = 4, .is_running = true}, nothing},
@@ -104,8 +81,9 @@ TEST(any_attempt_stands_for_the_promise_in_a_cancel_request) {
         {restart, {.operation = 5, .is_running = true, .is_standby = true}, end_promise},
     };
     for (const auto &one : cases) {
-        assert_int_equal(decide_cancel(one.record, one.now), one.step);
+        assert_int_equal(decide_cancel(one.last, kPromise, one.now), one.step);
     }
+    assert_int_equal(decide_cancel({}, {}, {}), nothing);
 }
 
 TEST(a_server_is_identified_by_its_address) {
@@ -128,8 +106,9 @@ TEST(the_promise_of_an_earlier_release_holds_writes) {
                     R"("number":4,"old_primary":0,"peer":0,"percent":30,"phase":"","promised":1,)"
                     R"("promoted":false,"started_us":1,"state":2}}},"events":[]})");
     assert_true(bool(agreed));
-    const AgreedOperation record = convert_nodes(agreed->state.operation, to_integer);
-    const HoldOwner owner = describe_hold(record, NodeNumber{1});
+    const Promotion &promotion = agreed->state.nodes.history.promotion;
+    const AgreedOperation record = with_promise(convert_nodes(agreed->state.operation, to_integer), promotion);
+    const HoldOwner owner = describe_hold(record, promotion, kNoNodeNumber);
     assert_int_equal(session_holds(record), kHoldFailover);
     assert_true(owner.is_stuck && owner.operation == 4);
     assert_int_equal(record.published.waited_us(), 42000);

@@ -887,7 +887,7 @@ TEST(another_primary_takes_writes_at_once) {
 TEST(an_operations_choice_stands_until_it_is_agreed) {
     PeerFixture f(NodeTable::PeerRole::leads);
     f.table.agree(0);
-    f.table.nominate(1);
+    f.table.note_promotion({PromotionEvent::promoted, {.node = NodeNumber{1}}});
     f.see(2, kStandby);
     const int nominee = f.table.nominee();
     const int still = f.table.primary();
@@ -1112,7 +1112,7 @@ TEST(a_standby_that_is_promoted_by_hand_beside_the_successor_is_not_used) {
     f.see(0, primary_at(105));
     f.shared.set_hold(kHoldFailover, true);
     f.see(0, kGone);
-    f.table.expect_promotion(1);
+    f.table.choose_successor(1);
     f.see(2, {.timeline = 2, .lsn = 500, .promoted_lsn = 105});
     f.pass(1s);
     assert_int_equal(f.table.primary(), -1);
@@ -1122,7 +1122,7 @@ TEST(an_expected_promotion_ends_when_another_node_takes_writes) {
     WritingFixture f;
     f.see(0, primary_at(105));
     f.see(0, kGone);
-    f.table.expect_promotion(1);
+    f.table.choose_successor(1);
     Fixture restarted(three_nodes(), f.table.saved_nodes());
     restarted.see(0, kGone);
     restarted.see(2, kGone);
@@ -1131,8 +1131,8 @@ TEST(an_expected_promotion_ends_when_another_node_takes_writes) {
     restarted.see(1, {.timeline = 2, .lsn = 102, .promoted_lsn = 100});
     (void)f.table.take_urgency();
     f.see(0, primary_at(110));
-    const bool is_held = f.table.unsettled_promotion() == 1 && (f.shared.hold() & kHoldFailover) != 0;
-    f.table.expect_no_promotion(); // an operation has found no request on the standby
+    const bool is_held = f.table.promotion().is_promised() && (f.shared.hold() & kHoldFailover) != 0;
+    f.table.note_promotion({PromotionEvent::given_up}); // an operation has found no request on the standby
     f.shared.set_hold(kHoldFailover, false);
     const NodeTable::Urgency urgency = f.table.take_urgency();
     f.see(0, kGone);

@@ -215,12 +215,6 @@ AgreedOperation over() {
     return left;
 }
 
-AgreedOperation promising() {
-    AgreedOperation left = operation(OperationKind::recovery, true);
-    left.promised = 0;
-    return left;
-}
-
 TEST(a_new_leader_fails_or_restarts_the_operation) {
     const AgreedOperation recovery = operation(OperationKind::recovery, true);
     const TakeoverSituation leads{.leads = true, .self = 0, .primary = 0};
@@ -265,7 +259,10 @@ TEST(a_new_leader_fails_or_restarts_the_operation) {
          {.leads = true, .self = 0, .primary = 2},
          TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
-        {"a promotion comes first", promising(), leads, TakeoverStep::fail,
+        {"a promotion comes first",
+         recovery,
+         {.leads = true, .self = 0, .primary = 0, .has_promise = true},
+         TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
         {"it costs everybody the lead", operation(OperationKind::recovery, true, 5), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and the recovery was already started 5 "

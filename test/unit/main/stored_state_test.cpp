@@ -171,9 +171,10 @@ constexpr AcceptedHistory kHistory{
     .next_xid = 0x200000007,
     .forks = {.timeline = 3, .list = {Fork{2, 900}, Fork{1, 500}}},
     .writer = NodeNumber{4},
-    .successor = NodeNumber{5},
-    .gives_up_tail = true,
-    .promotion_us = 1700000000000001,
+    .promotion = {.stage = PromotionStage::chosen,
+                  .node = NodeNumber{5},
+                  .gives_up_tail = true,
+                  .time_us = 1700000000000001},
     .given_up = {GivenUpTail{.timeline = 2, .writer = NodeNumber{6}, .time_us = 1700000000000000}},
     .generation = 8};
 

@@ -148,7 +148,7 @@ ClusterState example() {
     state.operation.published.id = 4;
     state.operation.published.kind = OperationKind::switchover;
     state.operation.published.node = NodeNumber{2};
-    state.operation.promised = NodeNumber{2};
+    state.nodes.history.promotion = {.stage = PromotionStage::promised, .node = NodeNumber{2}, .operation = 4};
     state.operation.peer = 3;
     state.operation.hold = kHoldSwitchover;
     SavedSchedule schedule;
@@ -182,7 +182,8 @@ TEST(the_agreed_state_is_read_back) {
     assert_true(agreed.revision == 5 && agreed.revisions.at("paused") == 5);
     assert_true(agreed.state.nodes.history.system_identifier == ~0ULL && agreed.state.nodes.primary == NodeNumber{1});
     assert_true(node.detached && node.at_once && node.drain_timeout.count() == 30 && node.weight == 0.5);
-    assert_true(agreed.state.operation.promised == NodeNumber{2} && agreed.state.operation.peer == 3);
+    assert_true(agreed.state.nodes.history.promotion == example().nodes.history.promotion &&
+                agreed.state.operation.peer == 3);
     assert_true(agreed.state.operation.hold == kHoldSwitchover &&
                 agreed.state.operation.published.node == NodeNumber{2});
     assert_true(agreed.state.schedules.size() == 1 && agreed.state.last_schedule == 15);
@@ -227,7 +228,7 @@ TEST(unknown_parts_and_invalid_values_are_ignored) {
     assert_true(static_cast<bool>(agreed));
     assert_true(agreed->state.nodes.epoch == 0 && agreed->state.nodes.primary == kNoNodeNumber);
     assert_true(agreed->state.nodes.nodes.empty());
-    assert_true(agreed->state.operation.promised == kNoNodeNumber);
+    assert_true(!agreed->state.nodes.history.promotion.is_promised());
     assert_true(agreed->state.operation.published.kind == OperationKind::restart);
     assert_int_equal(agreed->events.size(), 2);
     assert_false(nonsense);
