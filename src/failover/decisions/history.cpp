@@ -136,6 +136,12 @@ Relation relate(const AcceptedHistory &accepted, const ServerHistory &server) {
     return server.lsn >= needed ? Relation::has_everything : server.lsn == 0 ? Relation::unknown : Relation::behind;
 }
 
+bool can_take_over(const AcceptedHistory &accepted, const ServerHistory &promoted) {
+    const bool has_used_number =
+        promoted.timeline != 0 && promoted.timeline <= accepted.timeline && promoted.id != accepted.writer;
+    return !has_used_number && relate(accepted, promoted) != Relation::diverged;
+}
+
 bool shows_more(const AcceptedHistory &accepted, const ServerHistory &witness, const ServerHistory &server) {
     const Relation relation = relate(accepted, witness);
     const bool may_continue = relation == Relation::has_everything || relation == Relation::ahead ||

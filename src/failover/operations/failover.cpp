@@ -493,27 +493,53 @@ int complete(RunningOperation &op, const Succession &succession) {
                                            problems.empty() ? "" : "; " + problems, succession.warnings));
 }
 
-// Returns true if the agreed successor has left recovery, but counts as a second primary because the old one is back.
-// Writes have been held since the agreement, so the old primary has no later commit.
-bool is_promoted_beside_primary(RunningOperation &op, int node) {
-    const int primary = op.shared.primary_node();
-    if (primary < 0 || primary == node || op.snapshot(node).role != NodeRole::primary) {
-        return false;
-    }
+// Returns the node's history if it answers as a primary.
+std::optional<ServerHistory> promoted_history(RunningOperation &op, int node) {
     const auto rows = op.query(node, kServerStatusQuery);
     const auto status = rows && rows->size() == 1 ? parse_server_status(rows->front()) : std::nullopt;
-    return status && !status->in_recovery && status->system_identifier == op.system_identifier &&
-           status->timeline > op.shared.accepted_history().timeline;
+    if (!status || status->in_recovery) {
+        return std::nullopt;
+    }
+    return ServerHistory{.id = op.snapshot(node).id,
+                         .is_primary = true,
+                         .system_identifier = status->system_identifier,
+                         .timeline = status->timeline,
+                         .promoted_lsn = status->received_lsn};
+}
+
+// Ends a resumed promotion whose standby has left recovery, or whose request a single pgbalancer can withdraw. Returns
+// the process's exit code, or nullopt if the steps of an ordinary failover must follow.
+std::optional<int> end_resumed(RunningOperation &op, int node) {
+    const bool is_alone = !op.needs_permission;
+    if (const Status settled = is_alone ? settle_promotion(op, node) : Ok{}; !settled) {
+        return op.reporter.fail(settled.error().message);
+    }
+    // The successor counts as a second primary if the old one is back, or if the node table refuses its history.
+    const int primary = op.shared.primary_node();
+    const bool is_beside_primary = primary >= 0 && primary != node;
+    const NodeSnapshot seen = op.snapshot(node);
+    const bool is_second =
+        seen.role == NodeRole::primary && (is_beside_primary || seen.status == NodeStatus::quarantined);
+    const auto promoted = is_alone || is_second ? promoted_history(op, node) : std::nullopt;
+    const AcceptedHistory accepted = op.shared.accepted_history();
+    if (promoted && !can_take_over(accepted, *promoted)) {
+        op.reporter.release();
+        return op.reporter.fail(
+            fmt::format("{} has left recovery, but does not continue the cluster's history; its promotion is given up",
+                        op.name(node)));
+    }
+    // Writes have been held since the promise, so the old primary has no later commit.
+    if (is_alone || (is_beside_primary && promoted && promoted->timeline > accepted.timeline)) {
+        return complete(op, {.successor = node, .loss = "the promotion had begun before the old primary returned"});
+    }
+    return std::nullopt;
 }
 
 } // namespace
 
 int run_failover(RunningOperation &op) {
-    if (op.resumes && (!op.needs_permission || is_promoted_beside_primary(op, op.operation.node))) {
-        const Status promoted = op.needs_permission ? Ok{} : settle_promotion(op, op.operation.node);
-        return promoted ? complete(op, {.successor = op.operation.node,
-                                        .loss = "the promotion had begun before the old primary returned"})
-                        : op.reporter.fail(promoted.error().message);
+    if (const auto exit_code = op.resumes ? end_resumed(op, op.operation.node) : std::nullopt) {
+        return *exit_code;
     }
     // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
     // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.

@@ -50,6 +50,10 @@ Relation relate(const AcceptedHistory &accepted, const ServerHistory &server);
 // Returns true if both system identifiers are known, and differ.
 bool is_foreign(const AcceptedHistory &accepted, const ServerHistory &server);
 
+// Returns false if the successor has left recovery with a history that can never replace the accepted one. That happens
+// if it had missed an earlier promotion, and got a timeline number that is already in use.
+bool can_take_over(const AcceptedHistory &accepted, const ServerHistory &promoted);
+
 // Returns true if `witness` shows that the cluster has got further than `server`. The record alone may not show that:
 // pgbalancer may have been stopped meanwhile.
 bool shows_more(const AcceptedHistory &accepted, const ServerHistory &witness, const ServerHistory &server);

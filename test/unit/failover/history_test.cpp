@@ -101,6 +101,16 @@ TEST(only_the_successor_may_lack_the_last_position) {
     assert_true(relate(accepted, a_primary(0, 3, 850, third_from(800))) == Relation::diverged);
 }
 
+TEST(a_successor_takes_over_only_with_a_new_timeline_that_has_its_wal) {
+    AcceptedHistory accepted = kAccepted;
+    accepted.promotion = {.node = NodeNumber{2}, .lsn = 800};
+    assert_true(can_take_over(accepted, promoted_at(800, a_primary(2, 3, 0))));
+    assert_true(can_take_over(accepted, a_primary(2, 0, 0)));
+    assert_true(can_take_over(accepted, a_primary(1, 2, 0))); // the history has already passed to it
+    assert_false(can_take_over(accepted, a_primary(2, 2, 990)));
+    assert_false(can_take_over(accepted, promoted_at(799, a_primary(2, 3, 0))));
+}
+
 TEST(another_server_may_show_more_than_the_record) {
     const ServerHistory last = a_primary(1, 2, 950);
     const ServerHistory promoted = a_primary(0, 3, 990, third_from(900));
