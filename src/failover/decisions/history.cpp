@@ -284,6 +284,10 @@ std::string_view why_not_overwritten(const AcceptedHistory &accepted, const Serv
         server.lsn < end_of(accepted.forks, server.timeline)) {
         return "the server was set back to older data, and may have written WAL of its own since";
     }
+    // A primary that was set back can return at the position that it had lost, and then nothing else shows that.
+    if (!server.is_primary && server.lsn <= end_of(accepted.forks, server.timeline)) {
+        return "the standby has diverged before the WAL that the failover gave up";
+    }
     return {};
 }
 

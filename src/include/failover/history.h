@@ -93,9 +93,10 @@ bool has_own_wal(const AcceptedHistory &accepted, const ServerHistory &diverged)
 // Returns the tail of this timeline that was given up at a known time, or null.
 const GivenUpTail *find_tail(const AcceptedHistory &accepted, uint32_t timeline);
 
-// Returns why the server may not be overwritten without a request. The text is empty if all that the server alone holds
-// is the tail that a recorded failover gave up. `own_wal` is the remembered result of has_own_wal().
-// Only the server's WAL shows commits after GivenUpTail::time_us, so recovery_command must look for those.
+// Returns why a second primary or a diverged standby may not be overwritten without a request. The text is empty if all
+// that the server alone holds is the tail that a recorded failover gave up. `own_wal` is the remembered result of
+// has_own_wal(). Only the server's WAL shows commits after GivenUpTail::time_us, so recovery_command must look for
+// those.
 std::string_view why_not_overwritten(const AcceptedHistory &accepted, const ServerHistory &server, bool own_wal);
 
 } // namespace pgbalancer

@@ -42,7 +42,12 @@ ServerHistory NodeTable::server_history(int index) const {
 }
 
 std::string_view NodeTable::why_not_overwritten(int index) const {
-    return pgbalancer::why_not_overwritten(lineage_.history, server_history(index), at(index).own_wal);
+    ServerHistory server = server_history(index);
+    // No health report announces that a standby has replayed more.
+    if (NodeObservation seen; !server.is_primary && read_check(index, seen) && seen.server == at(index).seen.server) {
+        server.lsn = std::max(server.lsn, seen.lsn);
+    }
+    return pgbalancer::why_not_overwritten(lineage_.history, server, at(index).own_wal);
 }
 
 int64_t NodeTable::given_up_us(int index) const {

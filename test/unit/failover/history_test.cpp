@@ -164,6 +164,7 @@ TEST(only_the_tail_that_a_failover_gave_up_is_overwritten) {
     } cases[] = {
         {"the old primary", a_primary(0, 1, 700), false, ""},
         {"its standby", a_standby(1, 700, first), false, ""},
+        {"a standby with nothing after the fork", a_standby(1, 500, first), false, "the standby has diverged before"},
         {"a standby whose timeline is not certain", a_standby(1, 700), false, "the server's history could not be read"},
         {"another primary on that timeline", a_primary(2, 1, 700), false, "the server runs as a primary, but is not"},
         {"the old primary from a snapshot", a_primary(0, 1, 499), false, "the server was set back"},
