@@ -50,11 +50,17 @@ Relation relate(const AcceptedHistory &accepted, const ServerHistory &server);
 // Returns true if both system identifiers are known, and differ.
 bool is_foreign(const AcceptedHistory &accepted, const ServerHistory &server);
 
+// Returns false if the successor has left recovery with a history that can never replace the accepted one. That happens
+// if it had missed an earlier promotion, and got a timeline number that is already in use.
+bool can_take_over(const AcceptedHistory &accepted, const ServerHistory &promoted);
+
 // Returns true if `witness` shows that the cluster has got further than `server`. The record alone may not show that:
 // pgbalancer may have been stopped meanwhile.
 bool shows_more(const AcceptedHistory &accepted, const ServerHistory &witness, const ServerHistory &server);
 
 // ---- Changing the record ----
+//
+// None of these functions changes AcceptedHistory::promotion.
 
 // Takes in a flush position of the primary on the accepted timeline.
 void add_position(AcceptedHistory &accepted, uint64_t lsn);
@@ -72,7 +78,7 @@ bool has_only_advanced(const AcceptedHistory &earlier, const AcceptedHistory &la
 // was imposed by an operator or another manager, and the result is that of start_anew().
 AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &primary);
 
-// Returns a record of the next generation that holds only what `primary` shows.
+// Returns a record of the next generation that knows only the WAL that `primary` shows.
 AcceptedHistory start_anew(const AcceptedHistory &accepted, const ServerHistory &primary);
 
 // Returns a pgbalancer's record after it has received the agreed one. Its own may have advanced further.
@@ -87,9 +93,10 @@ bool has_own_wal(const AcceptedHistory &accepted, const ServerHistory &diverged)
 // Returns the tail of this timeline that was given up at a known time, or null.
 const GivenUpTail *find_tail(const AcceptedHistory &accepted, uint32_t timeline);
 
-// Returns why the server may not be overwritten without a request. The text is empty if all that the server alone holds
-// is the tail that a recorded failover gave up. `own_wal` is the remembered result of has_own_wal().
-// Only the server's WAL shows commits after GivenUpTail::time_us, so recovery_command must look for those.
+// Returns why a second primary or a diverged standby may not be overwritten without a request. The text is empty if all
+// that the server alone holds is the tail that a recorded failover gave up. `own_wal` is the remembered result of
+// has_own_wal(). Only the server's WAL shows commits after GivenUpTail::time_us, so recovery_command must look for
+// those.
 std::string_view why_not_overwritten(const AcceptedHistory &accepted, const ServerHistory &server, bool own_wal);
 
 } // namespace pgbalancer

@@ -142,12 +142,14 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {694, false, {request_promotion}}, // the leader is restored from a backup together with a standby
         {2166, false, {request_cancel}},   // a standby is restored from a backup between two samples of its position
         {2765, true},                      // a starting primary is cut off just before startup_grace ends
+        {9393},        // the successor is promoted by hand, and gets the timeline number of the returning primary
         {9768, true},  // a switchover goes back after its supervisor was killed, and the successor returns promoted
         {10918, true}, // a reload changes the node numbers before the new primary is agreed
         {11305, true}, // the old primary returns during a promotion, and then the leader is lost
         {12991, true}, // the successor of a switchover streams from a primary that was just replaced
         {14166, true}, // a follower lacks the new primary, and has its number for the old one
         {14383, true}, // a standby still points at a successor after its promotion was given up
+        {18719}, // a restored primary restarts at the position that it had lost, and a standby has the lost commit
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
     };
     for (unsigned seed = 1; seed <= 10; seed++) {

@@ -96,9 +96,19 @@ TEST(a_server_is_related_to_the_record) {
 
 TEST(only_the_successor_may_lack_the_last_position) {
     AcceptedHistory accepted = kAccepted;
-    accepted.successor = NodeNumber{2};
+    accepted.promotion.node = NodeNumber{2};
     assert_true(relate(accepted, a_primary(2, 3, 850, third_from(800))) == Relation::ahead);
     assert_true(relate(accepted, a_primary(0, 3, 850, third_from(800))) == Relation::diverged);
+}
+
+TEST(a_successor_takes_over_only_with_a_new_timeline_that_has_its_wal) {
+    AcceptedHistory accepted = kAccepted;
+    accepted.promotion = {.node = NodeNumber{2}, .lsn = 800};
+    assert_true(can_take_over(accepted, promoted_at(800, a_primary(2, 3, 0))));
+    assert_true(can_take_over(accepted, a_primary(2, 0, 0)));
+    assert_true(can_take_over(accepted, a_primary(1, 2, 0))); // the history has already passed to it
+    assert_false(can_take_over(accepted, a_primary(2, 2, 990)));
+    assert_false(can_take_over(accepted, promoted_at(799, a_primary(2, 3, 0))));
 }
 
 TEST(another_server_may_show_more_than_the_record) {
@@ -119,25 +129,15 @@ TEST(another_server_may_show_more_than_the_record) {
 TEST(only_a_promotion_by_pgbalancer_gives_up_a_tail) {
     const ServerHistory promoted = promoted_at(900, a_primary(2, 3, 950));
     AcceptedHistory expecting = kAccepted;
-    expecting.successor = NodeNumber{2};
-    expecting.gives_up_tail = true;
-    expecting.promotion_us = 1;
+    expecting.promotion = {.node = NodeNumber{2}, .gives_up_tail = true, .time_us = 1};
     const AcceptedHistory by_failover = advance(expecting, promoted);
     const AcceptedHistory by_hand = advance(kAccepted, promoted);
     const ServerHistory old = a_primary(1, 2, 990, kSecond);
     assert_true(by_failover.timeline == 3 && by_failover.lsn == 950 && by_failover.writer == NodeNumber{2});
-    assert_true(!names_node(by_failover.successor) && by_failover.generation == kAccepted.generation);
+    assert_true(by_failover.generation == kAccepted.generation);
     assert_true(relate(by_failover, a_standby(2, 901)) == Relation::diverged);
     assert_true(why_not_overwritten(by_failover, old, false).empty());
     assert_true(why_not_overwritten(by_hand, old, false).starts_with("no failover by pgbalancer"));
-}
-
-TEST(a_new_timeline_of_the_old_primary_ends_the_expected_promotion) {
-    AcceptedHistory expecting = kAccepted;
-    expecting.writer = NodeNumber{1};
-    expecting.successor = NodeNumber{0};
-    assert_true(advance(expecting, a_primary(1, 2, 950)).successor == NodeNumber{0});
-    assert_true(advance(expecting, a_primary(1, 3, 990, third_from(900))).successor == kNoNodeNumber);
 }
 
 TEST(an_imposed_primary_starts_a_new_generation) {
@@ -164,6 +164,7 @@ TEST(only_the_tail_that_a_failover_gave_up_is_overwritten) {
     } cases[] = {
         {"the old primary", a_primary(0, 1, 700), false, ""},
         {"its standby", a_standby(1, 700, first), false, ""},
+        {"a standby with nothing after the fork", a_standby(1, 500, first), false, "the standby has diverged before"},
         {"a standby whose timeline is not certain", a_standby(1, 700), false, "the server's history could not be read"},
         {"another primary on that timeline", a_primary(2, 1, 700), false, "the server runs as a primary, but is not"},
         {"the old primary from a snapshot", a_primary(0, 1, 499), false, "the server was set back"},
