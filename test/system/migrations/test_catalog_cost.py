@@ -596,17 +596,21 @@ def test_a_read_sees_ddl_before_and_after_the_catalog_is_read(logged, watch, cha
     def answer(client):
         return [reply.comparable for reply in client.query(read) if reply.kind in b"DE"]
 
+    def direct_answer():
+        with connected(logged.primary, dbname) as direct:  # a new session, because PostgreSQL 18 keeps an SQL function's plan
+            return answer(direct)
+
     await_condition(lambda: route_of(watched.reader, read) == ON_STANDBY, 30, "the read reaches the standby")
-    with replay_paused(logged), connected(logged.primary, dbname) as direct:
-        before = answer(direct)
+    with replay_paused(logged):
+        before = direct_answer()
         with connected(watched.balancer, dbname, user="postgres") as client:
             for step in steps:
                 run(client, step)
-            assert answer(watched.reader) == answer(direct) != before
+            assert answer(watched.reader) == (after := direct_answer()) != before
             if "REFRESH" not in change:
                 await_condition(lambda: catalog_queries(logged.primary)[dbname] > 1, 30, "the catalog is read")
                 await_condition(lambda: watched.reader.rows(f"EXPLAIN ROUTE {read}")[0][4] != b"catalog unknown", 30)
-                assert answer(watched.reader) == answer(direct)
+                assert answer(watched.reader) == after
 
 
 @pytest.mark.long

@@ -89,18 +89,27 @@ class Crowd:
     @contextmanager
     def all_connections_taken(self):
         """So many clients as their worker has server connections run statements without end."""
-        takers = self.connections[:CONNECTIONS]
+        counts = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'SELECT pg_sleep(60)'"
+        statements = {}
+
+        def end(connection):
+            connection.cancel()
+            assert isinstance(statements.pop(connection).exception(30), psycopg.errors.QueryCanceled)
+
         with ThreadPoolExecutor(CONNECTIONS) as pool:
-            statements = [pool.submit(connection.execute, "SELECT pg_sleep(60)") for connection in takers]
             try:
-                counts = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'SELECT pg_sleep(60)'"
-                await_condition(lambda: self.primary.scalar(counts) == CONNECTIONS, 10, "all of them run")
+                while len(statements) < CONNECTIONS:
+                    taker = self.connections[len(statements)]
+                    statements[taker] = pool.submit(taker.execute, "SELECT pg_sleep(60)")
+                    await_condition(lambda: self.primary.scalar(counts) == len(statements), 10, "the statement runs")
+                    if self.owner(taker) != self.crowded:  # it has waited too long for its server connection to open
+                        end(taker)
+                        self.connections.remove(taker)
+                        taker.close()
                 yield
             finally:
-                for connection in takers:
-                    connection.cancel()
-                for statement in statements:
-                    assert isinstance(statement.exception(30), psycopg.errors.QueryCanceled)
+                for connection in list(statements):
+                    end(connection)
 
     def replace_idle_worker(self):
         """By one that has no server connection and has seen no password."""

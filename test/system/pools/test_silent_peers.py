@@ -52,6 +52,11 @@ class Network:
         ports = self.server.query("SELECT client_port FROM pg_stat_activity WHERE usename = 'app'")
         return {(port, self.server.port) for (port,) in ports} & self.firewall.connections().keys()
 
+    def is_opening(self) -> bool:
+        """Whether pgbalancer has a connection to the server that has not logged in yet."""
+        ports = {port for (port,) in self.server.query("SELECT client_port FROM pg_stat_activity WHERE usename IS NOT NULL")}
+        return any(to == self.server.port and port not in ports for port, to in self.firewall.connections())
+
     def await_closed(self, connections, deadline=20):
         await_condition(lambda: not self.firewall.connections().keys() & connections, deadline, "pgbalancer has closed them", 0.2)
 
@@ -94,6 +99,7 @@ def forget_a_full_pool(network):
     for statement in "BEGIN", "LOCK written IN ROW SHARE MODE", "COMMIT":
         for client in users:
             client.rows(statement)
+    await_condition(lambda: not network.is_opening(), what="no further connection joins the pool")
     forgotten = network.pooled()
     assert len(forgotten) >= len(users)
     await_condition(lambda: not any("unacked:" in network.firewall.connections()[ports] for ports in forgotten))

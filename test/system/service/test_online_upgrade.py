@@ -336,7 +336,7 @@ FAILURES = {
 }
 
 
-@pytest.mark.parametrize("reason", FAILURES)
+@pytest.mark.parametrize("reason", [pytest.param(one, marks=[pytest.mark.crashes] * ("signal" in one)) for one in FAILURES])
 def test_a_failed_upgrade_gives_the_reason_and_changes_nothing(installed, dbname, stack, reason):
     balancer = installed()
     settings, running = dict(balancer.settings), os.stat(balancer.program).st_ino

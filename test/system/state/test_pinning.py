@@ -173,7 +173,7 @@ def test_session_state_stays_with_its_session(two_servers, cluster, same, before
     if extended and ";" in before and "$$" not in before:
         pytest.skip("several statements are for the simple protocol")
     if "EXPLAIN" in before and not extended:
-        before = before.replace("ANALYZE", "(ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF)")
+        before = before.replace("ANALYZE", "(ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF, BUFFERS OFF)")
     elif "EXPLAIN" in before:
         pytest.skip("once is enough")
     cluster.primary.query("GRANT pg_monitor TO app")
