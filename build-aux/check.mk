@@ -5,8 +5,8 @@ FUZZ_SECONDS ?= 10
 PYTEST_ARGS ?=
 # For use between single quotes.
 quoted_pytest_args = $(subst ','\'',$(PYTEST_ARGS))
-# The number of pytest processes: two for each core, because the tests mostly wait.
-PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
+# The number of pytest processes. The tests often wait: with two for each core, the processors are idle for a quarter of the time.
+PYTEST_JOBS ?= $(shell expr 3 \* $$(nproc))
 # The areas of the system tests to run, such as AREA="failover state". The default is all.
 AREA ?=
 
