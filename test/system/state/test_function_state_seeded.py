@@ -156,7 +156,6 @@ class Scenario:
     def change_by_name(self, client):
         name, value = self.random.choice([*self.names[-2:], "work_mem"]), f"{self.random.randint(1, 9)}MB"
         large = "/*" + " " * 4_300_000 + "*/"
-        pins_if_name_is_new = f"SELECT {large} 'set {name}', set_config('work_mem', '{value}', false)"
         choices = [
             (f"SET {name} = '{value}'", None),
             (f"SET LOCAL {name} = '{value}'", None),
@@ -169,11 +168,11 @@ class Scenario:
             ("SELECT set_config(%s, %s, false)", [name, value]),
             ("SELECT set_config(%s, %s, %s)", [name, value, self.random.random() < 0.3]),
             (f"SELECT {large} set_config(%s, %s, false)", [name, value]),
-            (pins_if_name_is_new, None),
+            (f"SELECT {large} 'set {name}', set_config('work_mem', '{value}', false)", None),
             ("SELECT 1 / 0", None),
         ]
         sql, values = self.random.choice(choices)
-        if sql == pins_if_name_is_new and client not in self.may_be_pinned:
+        if large in sql and client not in self.may_be_pinned:  # pgbalancer does not read behind so long a comment
             self.may_be_pinned.append(client)
         self.run(client, sql, values)
 
