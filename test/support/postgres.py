@@ -244,6 +244,11 @@ class PostgresServer:
             while connections:
                 connections.pop().close()
 
+    def terminate(self, where: str, params=None) -> None:
+        """Ends these sessions of pg_stat_activity, and waits until they are gone. pg_terminate_backend() waits only since PostgreSQL 14."""
+        pids = [pid for pid, _ in self.query(f"SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity WHERE {where}", params)]
+        await_condition(lambda: not self.query("SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s::int[])", [pids]), what="they end")
+
     def scalar(self, sql: str, params=None, **overrides):
         return self.query(sql, params, **overrides)[0][0]
 

@@ -183,7 +183,7 @@ def test_the_proven_password_opens_server_connections(cluster, by_ldap, director
     with server_rules(cluster.primary, [rule(prefix(directory.port), dbname)]):
         with balancer.connect(user="alice", password=PASSWORDS["alice"], dbname=dbname) as client:
             first = client.execute("SELECT pg_backend_pid()").fetchone()
-            cluster.primary.query("SELECT pg_terminate_backend(%s, 5000)", first)
+            cluster.primary.terminate("pid = %s", first)
             assert client.execute("SELECT pg_backend_pid()").fetchone() != first
     # Who has an entry in pool_passwd gets to the servers by that.
     cluster.primary.query("ALTER ROLE alice PASSWORD 'the server''s'")

@@ -422,7 +422,7 @@ def test_the_limit_for_the_lag_holds_if_only_the_followers_can_check_the_primary
     disconnect(late)
     end(other)
     old.query("ALTER ROLE lead NOLOGIN")
-    old.query("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = 'lead'")
+    old.terminate("usename = 'lead'")
     commit(follower, old, 20000)
     position = old.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     await_condition(lambda: saved(follower)["history"]["lsn"] >= position, 20, "the position is saved")

@@ -101,7 +101,7 @@ def test_transactions_that_read_on_standbys_while_the_primary_is_down_wait_and_c
 @pytest.mark.parametrize("members", [1, 3])
 def test_a_restart_and_a_switchover_lose_no_read(moving, guards, stack, members):
     commands = restarting(moving) | data_directories(moving) | {"demote_command": installed("demote_command")}
-    balancers = guards(members, **SETTINGS | commands)
+    balancers = guards(members, **SETTINGS | commands, backend_weight1=0)  # or the session may choose the new primary for its reads
     client = reporting(stack, balancers[-1])
     for count, (kind, *command) in enumerate([("restart", "restart", "0"), ("switchover", "promote", "1")]):
         for standby in moving.nodes[1:]:

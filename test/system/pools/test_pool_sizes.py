@@ -168,7 +168,7 @@ def test_the_minimum_is_kept_for_a_forced_user_without_clients(make_balancer, cl
     entries = {"database_name0": dbname, "database_user0": "app", "database_min_pool_size0": 3}
     make_balancer(num_init_children=2, connection_life_time="100ms", **entries)
     await_condition(lambda: connections(cluster, dbname) == 3)
-    cluster.primary.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = %s", (dbname,))
+    cluster.primary.terminate("datname = %s", (dbname,))
     await_condition(lambda: connections(cluster, dbname) == 3)
 
 

@@ -389,7 +389,7 @@ def test_a_transaction_that_failed_here_ends_as_a_servers_does(occupied, cluster
             release()
             client.query("BEGIN")
             pid = client.value("SELECT pg_backend_pid()")
-            cluster.primary.query("SELECT pg_terminate_backend(%s, 5000)", [int(pid)])
+            cluster.primary.terminate("pid = %s", [int(pid)])
         client.ask(REFUSED["batch"][0]) if not lost else client.query("SELECT 1")
         release()
         reply = client.ask(end)

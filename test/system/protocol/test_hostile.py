@@ -294,7 +294,7 @@ def test_a_server_process_that_ends_in_the_second_transaction_of_a_pipeline(calm
             second = ["BEGIN", "INSERT INTO items VALUES (2)", "INSERT INTO items SELECT 3 FROM pg_sleep(60)"]
             client.send(*[fe.extended(statement) + fe.sync() for statement in first + second])
             (pid,) = await_condition(lambda: cluster.primary.query(sleeps, [dbname]), what="it has got there")[0]
-            cluster.primary.query("SELECT pg_terminate_backend(%s, 5000)", [pid])
+            cluster.primary.terminate("pid = %s", [pid])
             with contextlib.suppress(OSError):
                 client.send(fe.query("INSERT INTO items VALUES (4)"), fe.query("COMMIT"))
             with contextlib.suppress(OSError):
@@ -428,15 +428,14 @@ def test_server_that_dies_at_every_byte(faulty, cluster, dbname, with_reset):
 def test_client_is_told_when_the_server_goes(faulty, dbname, cluster):
     """Outside a transaction nobody notices; inside, the session gets an error and then ends or goes on, but never hangs."""
     server, balancer = faulty
-    kill = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = %s"
     with balancer.connect(dbname=dbname) as idle:
         idle.execute("SELECT 1")
-        cluster.primary.query(kill, [dbname])
+        cluster.primary.terminate("datname = %s", [dbname])
         assert idle.execute("SELECT 2").fetchone() == (2,)
     with pytest.raises(psycopg.OperationalError):
         with balancer.connect(dbname=dbname) as busy, busy.transaction():
             busy.execute("SELECT 1")
-            cluster.primary.query(kill, [dbname])
+            cluster.primary.terminate("datname = %s", [dbname])
             busy.execute("SELECT 2")
 
 

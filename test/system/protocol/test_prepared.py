@@ -431,7 +431,7 @@ def test_a_server_that_is_gone_takes_no_statement_along(make_balancer, cluster, 
     with connected(balancer, dbname) as client:
         client.ask(fe.parse("s", "SELECT $1::int + 1"), fe.sync())
         assert client.ask(run("s", 1), fe.sync())[2].values == [b"2"]
-        cluster.primary.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = %s", [dbname])
+        cluster.primary.terminate("datname = %s", [dbname])
         assert client.ask(run("s", 2), fe.sync())[2].values == [b"3"]
 
 
