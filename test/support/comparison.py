@@ -33,6 +33,31 @@ def on_server(reset: str) -> str:
     return f"/*NO LOAD BALANCE*/ {reset}"
 
 
+class LateReports:
+    """PostgreSQL 13 reports a setting at each assignment. Later versions, and pgbalancer, report only changes, before ReadyForQuery.
+    This turns one session's replies of the first kind into the second, so that the comparison is of what the client knows.
+    """
+
+    def __init__(self, parameters: dict[str, str]):
+        self._known = dict(parameters)
+        self._latest: dict[str, Message] = {}
+
+    def before_ready(self, messages: list[Message]) -> list[Message]:
+        if postgres_major() >= 14:
+            return messages
+        late = []
+        for message in messages:
+            if message.kind == b"S":
+                self._latest[message.parameter[0]] = message
+                continue
+            if message.kind == b"Z":
+                changes = [self._latest[name] for name in sorted(self._latest, key=str.lower)]
+                late += [change for change in changes if self._known.get(change.parameter[0]) != change.parameter[1]]
+                self._known.update(change.parameter for change in changes)
+            late.append(message)
+        return late
+
+
 def hold(target, dbname: str, steps: list[Step], parameters: dict[str, dict] | None = None, split: bool = False,
          timeout: float = 10) -> list[list[Message]]:  # fmt: skip
     """Runs the conversation; the replies of each step. A connection that is closed ends with a message of kind b"<".
@@ -41,11 +66,12 @@ def hold(target, dbname: str, steps: list[Step], parameters: dict[str, dict] | N
     """
     replies = []
     with contextlib.ExitStack() as stack:
-        clients = {}
+        clients, reported = {}, {}
         for step in steps:
             if step.who not in clients:
                 given = {"user": "app"} | (parameters or {}).get(step.who, {})
                 clients[step.who] = stack.enter_context(connected(target, dbname, timeout=timeout, **given))
+                reported[step.who] = LateReports(clients[step.who].parameters)
             client = clients[step.who]
             if split:
                 client.send_split(step.data, range(1, len(step.data)), pause=0)
@@ -55,6 +81,7 @@ def hold(target, dbname: str, steps: list[Step], parameters: dict[str, dict] | N
                 replies.append(client.receive_until(*[kind.encode() for kind in step.until]) if step.until else [])
             except ConnectionClosed as closed:
                 replies.append([*closed.messages, Message(b"<", b"")])
+            replies[-1] = reported[step.who].before_ready(replies[-1])
     return replies
 
 

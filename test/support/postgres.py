@@ -253,6 +253,11 @@ class PostgresServer:
         return self.query(sql, params, **overrides)[0][0]
 
 
+def sql_body(expression: str) -> str:
+    """The body of an SQL function: in the standard's form, which the server stores parsed, unless PostgreSQL 13 needs a string."""
+    return f"RETURN {expression}" if postgres_major() >= 14 else f"LANGUAGE sql AS $$ SELECT {expression} $$"
+
+
 def schema_of(server: PostgresServer, dbname: str) -> str:
     """The database's schema as pg_dump writes it, without the random key of its \\restrict lines."""
     argv = [postgres_program("pg_dump"), "-s", "-h", server.host, "-p", str(server.port), "-U", "app", dbname]

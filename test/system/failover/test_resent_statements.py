@@ -33,9 +33,11 @@ def client_after(stack, balancer, *queries, dbname="postgres"):
     return client
 
 
+LOCK = "BEGIN; LOCK written IN EXCLUSIVE MODE"  # writes to the table wait; standbys do not take this lock
+
+
 def lock(stack, server, dbname="postgres"):
-    """Writes to the table wait. Standbys do not take this lock."""
-    stack.enter_context(contextlib.closing(server.connect(dbname=dbname))).execute("BEGIN; LOCK written IN EXCLUSIVE MODE")
+    stack.enter_context(contextlib.closing(server.connect(dbname=dbname))).execute(LOCK)
 
 
 def await_waiters(server, count):
@@ -56,6 +58,8 @@ def test_first_statements_run_exactly_once(moving, guard, stack, how):
     primary.set(synchronous_standby_names="ANY 1 (server1, server2)")
     primary.reload()
     port = stack.enter_context(forwarded(primary.host, primary.port, silent=silent))[1] if how == "isolated" else primary.port
+    # A fast shutdown ends the oldest session last, so no waiting statement gets the lock and runs on the old primary.
+    holder = stack.enter_context(contextlib.closing(primary.connect()))
     balancer = guard(**SETTINGS, backend_port0=port, backend_replication_port0=primary.port)
     cases = [
         (["BEGIN"], frontend.query(INSERT.format(0)), "C T"),
@@ -67,7 +71,7 @@ def test_first_statements_run_exactly_once(moving, guard, stack, how):
          + frontend.sync(), "12C12C T"),
     ]  # fmt: skip
     clients = [client_after(stack, balancer, *before) for before, _, _ in cases]
-    lock(stack, primary)
+    holder.execute(LOCK)
     for client, (_, request, _) in zip(clients, cases):
         client.send(request)
     await_waiters(primary, len(cases))

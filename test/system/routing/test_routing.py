@@ -622,6 +622,7 @@ def test_a_pinned_session_stays(client, routes):
     assert routes.nodes(word) == PRIMARY
 
 
+@pytest.mark.since_postgres(14)
 def test_that_it_was_a_standby_is_not_told(client):
     client.query("SELECT 1 FROM items")
     client.query("INSERT INTO written VALUES (50)")

@@ -7,6 +7,7 @@ import pytest
 from support import frontend as fe
 from support import routing_facts, routing_table
 from support.balancer import PgBalancer
+from support.paths import postgres_major
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.routes import Routes, tag
@@ -25,7 +26,10 @@ RESETS = {"SELECT pg_advisory_unlock_all()", "RESET ALL", "DISCARD ALL", "DISCAR
 def trio(session_directory):
     cluster = PostgresCluster(session_directory, standbys=2, log_statement="all")
     cluster.primary.query(f"CREATE DATABASE {DATABASE} OWNER app")
-    cluster.primary.query(routing_facts.SCHEMA.read_text(), dbname=DATABASE, user="app")
+    schema = routing_facts.SCHEMA.read_text()
+    if postgres_major() < 14:
+        schema = re.sub(r"BEGIN ATOMIC (.*); END", r"AS $$ \1 $$", schema)
+    cluster.primary.query(schema, dbname=DATABASE, user="app")
     cluster.await_replay()
     yield cluster
     cluster.stop()

@@ -372,7 +372,7 @@ def test_no_position_is_sampled_while_no_client_writes(serve, pair):
 
 
 def test_a_read_waits_for_the_standby_only_if_the_primary_has_no_weight(serve):
-    service = serve(read_your_writes_wait="1s")
+    service = serve(read_your_writes_wait="10s")  # PostgreSQL 13 takes up to a second to resume its replay
     service.catch_up_and_pause()
     service.writer.rows(WRITE)
     with service.sessions.open(service.reading_worker, service.dbname) as reader:
@@ -384,7 +384,7 @@ def test_a_read_waits_for_the_standby_only_if_the_primary_has_no_weight(serve):
     service.catch_up_and_pause()
     service.writer.rows(WRITE)
     service.writer.send(fe.query(READ))
-    assert not service.writer.is_silent(0.9)
+    assert not service.writer.is_silent(9)
 
 
 def test_an_open_transaction_does_not_keep_reads_on_the_primary(serve):

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support import frontend as fe
+from support.comparison import LateReports
 from support.listeners import notifications, shared_pids
 from support.waiting import await_condition
 
@@ -32,10 +33,11 @@ IN_TRANSACTION = {"COMMIT": 8, "ROLLBACK": 2, "SAVEPOINT s": 2, "ROLLBACK TO s":
 
 class Listener:
     def __init__(self, client):
+        self.reports = LateReports(client.parameters)
         self.client, self.status, self.heard = client, "I", []
 
     def ask(self, request: bytes) -> list:
-        messages = self.client.ask(request)
+        messages = self.reports.before_ready(self.client.ask(request))
         heard = [(sender == self.client.key[0], *rest) for sender, *rest in notifications(messages)]
         assert not heard or "I" in (self.status, messages[-1].status), "a notification has arrived inside a transaction"
         self.status = messages[-1].status

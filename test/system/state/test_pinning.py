@@ -4,6 +4,7 @@ import pytest
 
 from support import frontend as fe
 from support.comparison import query, say
+from support.postgres import sql_body
 from support.raw_client import connected
 from support.waiting import await_condition
 
@@ -361,12 +362,12 @@ def test_who_keeps_only_a_sequence_parts_from_it_when_others_wait(one_server, cl
 )
 def test_no_hidden_question_is_answered_with_anothers_number(one_server, cluster, dbname, ask):
     cluster.primary.query(
-        """
+        f"""
         CREATE TABLE serials (id serial, a int);
         CREATE TABLE lines (number bigint DEFAULT currval('serials_id_seq'), a int);
         CREATE VIEW numbered AS SELECT lastval() AS last;
         CREATE FUNCTION last_number() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN lastval(); END';
-        CREATE FUNCTION stable_number() RETURNS bigint STABLE RETURN lastval();
+        CREATE FUNCTION stable_number() RETURNS bigint STABLE {sql_body('lastval()')};
         """,
         dbname=dbname,
         user="app",

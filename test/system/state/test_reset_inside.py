@@ -310,7 +310,7 @@ def test_a_session_tied_to_its_connection_is_told_so(module_balancer, dbname):
 @pytest.mark.parametrize("tie", ["CREATE TEMP TABLE held (a int)", "LISTEN channel", "SELECT setseed(0.5)"])
 def test_a_computed_reset_of_a_tied_session(same, shared, tie):
     """Nothing shows it but the value that the server reports, which may have been set as well."""
-    run = "CREATE FUNCTION run(what text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE what; END $$; CREATE TABLE own AS SELECT current_setting('TimeZone') zone"  # fmt: skip
+    run = "CREATE FUNCTION run(what text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE what; END $$; CREATE TABLE own AS SELECT current_setting('TimeZone') AS zone"  # fmt: skip
     look = query("SELECT current_setting('TimeZone'), current_setting('DateStyle'), current_setting('work_mem')")
     same(
         shared,

@@ -491,6 +491,7 @@ def test_startup_parameters_are_reported_as_changed(one_server, cluster, dbname)
         assert direct.parameters["DateStyle"].startswith("German")
 
 
+@pytest.mark.since_postgres(14)  # default_transaction_read_only is reported
 def test_several_changes_are_reported_in_order(one_server, same):
     read_only = query("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")
     steps = [read_only, query("SET TimeZone = 'Asia/Tokyo'"), query("RESET ALL")]
@@ -666,6 +667,7 @@ def test_a_reset_is_no_query(one_server, same, reset):
     assert shown(replies[4]) == "serializable"
 
 
+@pytest.mark.since_postgres(14)  # default_transaction_read_only is reported
 def test_a_setting_behind_a_reset_is_reported_with_its_own_batch(one_server, same):
     replies = same(
         one_server,
