@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from support import processes
+from support import frontend, processes
 from support.bctl import Bctl
 from support.inspection import ctl
 from support.moving_cluster import (
@@ -33,6 +33,7 @@ from support.moving_cluster import (
 )
 from support.paths import ROOT, pgbalancer_binary, postgres_program
 from support.ports import free_port
+from support.raw_client import connected
 from support.rest_client import RestClient, Scrape
 from support.server_settings import configure
 from support.speed_limits import speed_limit
@@ -352,9 +353,13 @@ def test_a_standby_counts_only_when_the_server_has_loaded_the_list(moving, guard
         """A checkpointer loads no configuration during an immediate checkpoint."""
         stack.close()
         stack.enter_context(processes.stopped(pid))
-        return not str(moving.primary.scalar(f"SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}")).startswith("Checkpoint")
+        observer.send(frontend.query(f"SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}"))
+        if blocks_others := observer.is_silent(2):  # it was stopped while it held a lock
+            stack.close()
+        [(event,)] = [message.values for message in observer.receive_ready() if message.kind == b"D"]
+        return not blocks_others and not (event or b"").startswith(b"Checkpoint")
 
-    with moving.primary.connect() as admin, contextlib.ExitStack() as stack:
+    with moving.primary.connect() as admin, connected(moving.primary, user="postgres") as observer, contextlib.ExitStack() as stack:
         if process == "checkpointer":
             admin.pgconn.send_query(b"DO $$ BEGIN LOOP CHECKPOINT; END LOOP; END $$")
         await_condition(lambda: hold_it(stack))
@@ -420,6 +425,8 @@ def test_the_mode_is_refused_where_it_cannot_work(moving, guard):
     await_health(balancer, "degraded", reason)
     ctl(balancer, "set", "synchronous_mode=off")
     await_condition(lambda: "no longer manages" in balancer.log_text())
+    if reason == "allow_alter_system is off":  # the mode notices that by itself, before the server's settings were first read
+        await_condition(lambda: "allow_alter_system" in RestClient(balancer.rest_port).get("/api/v1/failover/forecast").text)
     refused = balancer.command("ctl", "set", "synchronous_mode=on")
     assert refused.returncode != 0 and reason in refused.stderr
     balancer.write_conf(backend_flag0="ALWAYS_PRIMARY")
