@@ -5,6 +5,7 @@
 #include "failover/commit_holders.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 
@@ -321,7 +322,9 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
     node.server = decide_node(before, seen, traits_of(index));
     const bool was_up = before.status == NodeStatus::up;
     const bool is_up = node.server.status == NodeStatus::up;
-    if (was_up && !is_up) {
+    if (was_up != is_up && is_becoming_standby(shared_, index)) {
+        node.losses = 0; // the operation has stopped the server
+    } else if (was_up && !is_up) {
         node.losses = now - node.up_since < max_probation_ ? node.losses + 1 : 1;
     } else if (!was_up && is_up) {
         node.up_since = now;

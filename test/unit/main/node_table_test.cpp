@@ -478,6 +478,35 @@ TEST(a_recovery_is_no_loss) {
     assert_true(f.status(1) == NodeStatus::up);
 }
 
+// The old primary may answer as a standby even before its successor is promoted.
+TEST(a_switchover_is_no_loss_of_the_old_primary) {
+    for (const bool auto_failback : {true, false}) {
+        Config config = two_nodes();
+        config.auto_failback = auto_failback;
+        Fixture f(config);
+        f.begin();
+        int in_service = 0;
+        for (uint32_t timeline = 2; timeline <= 6; timeline++) {
+            const int former = static_cast<int>(timeline % 2);
+            Operation switchover;
+            switchover.id = timeline - 1;
+            switchover.kind = OperationKind::switchover;
+            switchover.state = OperationState::running;
+            switchover.old_primary = former;
+            f.shared.publish_operation(switchover);
+            f.see(former, kGone);
+            f.see(former, {.in_recovery = true, .timeline = timeline - 1});
+            f.table.promote(1 - former, former);
+            f.see(1 - former, {.timeline = timeline});
+            Seen follows{.in_recovery = true, .timeline = timeline, .receiving = true};
+            follows.history = {.primary = 1 - former, .timeline = timeline, .verdict = HistoryVerdict::follows};
+            f.see(former, follows);
+            in_service += f.status(former) == NodeStatus::up ? 1 : 0;
+        }
+        assert_int_equal(in_service, 5);
+    }
+}
+
 TEST(without_failback_a_lost_standby_stays_detached) {
     Config config = two_nodes();
     config.auto_failback = false;
