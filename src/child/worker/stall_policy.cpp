@@ -14,6 +14,8 @@ constexpr int64_t kStalledMs = 100;
 constexpr int64_t kLongStandstillMs = 300;
 constexpr int64_t kOuterStandstillMs = 60;
 constexpr int64_t kShortStandstillMs = 20; // a block that is idle for this long also makes its kind outer
+// A busy application may need this long to go on after its inner work. That is no sign that the work was needless.
+constexpr int64_t kShortestPauseMs = 200;
 
 // These two are added to the time at which a block began to wait, for its rank.
 constexpr int64_t kOuterHandicapMs = 100;
@@ -83,8 +85,9 @@ void StallPolicy::note_progress(int64_t now_ms, std::span<const OpenBlock> block
         if (!has_ended && now->active_ms == before.active_ms) {
             continue;
         }
-        if (stood_still && all_.stage != Stage::nothing) {
-            all_.pause_ms = std::max(all_.pause_ms, now_ms - std::max(before.active_ms, all_.ended_ms));
+        const int64_t pause_ms = now_ms - std::max(before.active_ms, all_.ended_ms);
+        if (stood_still && all_.stage != Stage::nothing && pause_ms >= kShortestPauseMs) {
+            all_.pause_ms = std::max(all_.pause_ms, pause_ms);
         }
         all_.moved_ms = now_ms;
         all_.ended_ms = has_ended ? now_ms : all_.ended_ms;
@@ -135,6 +138,9 @@ std::vector<size_t> StallPolicy::choose(int64_t now_ms, std::span<const HeldWork
             &work == best || (has_new_kind && work.kind == all_.chosen_kind && work.since_ms <= all_.chosen_ms);
         if (may_be_inner(work) && (!work.is_block || is_chosen)) {
             passing.push_back(i);
+            if (work.is_block) {
+                blocks_.push_back({.session = work.session}); // it may have ended before the next observation
+            }
         }
     }
     return passing;

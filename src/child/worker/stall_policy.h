@@ -65,7 +65,7 @@ class StallPolicy {
 
     int worker_;
     int64_t hold_began_ms_;
-    std::vector<OpenBlock> blocks_; // by session
+    std::vector<OpenBlock> blocks_; // those of the last observation, and those that have passed since
     StallReport own_;               // only the part about the sessions at present
     StallReport all_;
     int64_t others_best_rank_ = StallReport::kNever;

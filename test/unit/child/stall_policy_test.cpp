@@ -21,6 +21,7 @@ struct Application {
     int pause_ms = 50;   // in the outer block, before the inner work
     int rounds = 1;      // of an outer statement, the pause and the inner work
     int bystanders = 0;  // further threads, which run short blocks
+    int delay_ms = 0;    // on a busy machine, every fourth step takes up to this much longer
 };
 
 class HeldApplication {
@@ -41,7 +42,8 @@ class HeldApplication {
             if (now_ms_ >= kHoldMs && std::ranges::none_of(threads_, &Thread::is_open)) {
                 break;
             }
-            if (now_ms_ >= kHoldMs && lets_pass_ && now_ms_ % 4 < kWorkers) {
+            // As in StallWatch, nothing passes in the second half.
+            if (now_ms_ >= kHoldMs && now_ms_ < kHoldMs + kLimitMs / 2 && lets_pass_ && now_ms_ % 4 < kWorkers) {
                 poll(static_cast<size_t>(now_ms_ % 4));
             }
         }
@@ -52,7 +54,7 @@ class HeldApplication {
     static constexpr int64_t kHoldMs = 3000;
     static constexpr int64_t kLimitMs = 5000;
     static constexpr int kWorkers = 3;
-    enum class State : uint8_t { thinks, outer_waits, outer_runs, pauses, inner_waits, inner_runs, commits };
+    enum class State : uint8_t { thinks, outer_waits, outer_runs, pauses, inner_waits, inner_runs, resumes, commits };
     struct Thread {
         State state = State::thinks;
         int64_t due_ms = 0;
@@ -66,7 +68,7 @@ class HeldApplication {
     int below(int limit) { return static_cast<int>(random_() % static_cast<unsigned>(limit)); }
     void enter(Thread &thread, State state, int ms) {
         thread.state = state;
-        thread.due_ms = now_ms_ + ms;
+        thread.due_ms = now_ms_ + ms + (app_.delay_ms > 0 && below(4) == 0 ? below(app_.delay_ms) : 0);
     }
     // Any connection may serve either role. A session's number also gives its worker.
     void request(Thread &thread, State state, int kind, bool is_block) {
@@ -99,6 +101,8 @@ class HeldApplication {
                     app_.inner == Application::Inner::block);
         } else if (thread.state == State::commits) {
             enter(thread, State::thinks, below(60));
+        } else if (thread.state == State::inner_runs) {
+            enter(thread, State::resumes, 0);
         } else {
             thread.outer.is_idle = false;
             thread.outer.active_ms = now_ms_;
@@ -161,6 +165,9 @@ TEST(a_hold_ends_although_open_blocks_wait_for_a_second_connection) {
         {{.inner_kinds = 0}, 1500},
         {{.inner_kinds = 0, .pause_ms = 1}, 1500},
         {{.inner_kinds = 0, .bystanders = 4}, 2500},
+        {{.inner_kinds = 0, .delay_ms = 50}, 1800},
+        {{.inner_kinds = 0, .delay_ms = 150}, 2000},
+        {{.threads = 20, .inner_kinds = 20, .bystanders = 10, .delay_ms = 50}, 1500},
     };
     int late = 0;
     int number = 0;
