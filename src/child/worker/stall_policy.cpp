@@ -86,7 +86,7 @@ void StallPolicy::note_progress(int64_t now_ms, std::span<const OpenBlock> block
             continue;
         }
         const int64_t pause_ms = now_ms - std::max(before.active_ms, all_.ended_ms);
-        if (stood_still && all_.stage != Stage::nothing && pause_ms >= kShortestPauseMs) {
+        if (stood_still && before.is_idle && all_.stage != Stage::nothing && pause_ms >= kShortestPauseMs) {
             all_.pause_ms = std::max(all_.pause_ms, pause_ms);
         }
         all_.moved_ms = now_ms;

@@ -209,3 +209,15 @@ TEST(blocks_that_only_pause_delay_a_hold_little_or_not_at_all) {
     }
     assert_int_equal(late, 0);
 }
+
+TEST(a_block_that_has_passed_and_begins_late_shows_no_pause) {
+    const OpenBlock outer{.session = 1, .is_idle = true, .began_ms = 900, .active_ms = 900};
+    const HeldWork inner[] = {{.session = 2, .is_block = true, .since_ms = 1000}};
+    StallPolicy policy(0, 1000);
+    policy.observe(1100, {outer}, {});
+    policy.observe(1400, {outer}, {});
+    const size_t passing = policy.choose(1400, inner).size();
+    policy.observe(1700, {outer, {.session = 2, .is_idle = true, .began_ms = 1690, .active_ms = 1695}}, {});
+    assert_int_equal(passing, 1);
+    assert_int_equal(policy.report().pause_ms, 0);
+}
