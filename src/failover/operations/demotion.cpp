@@ -248,7 +248,8 @@ Status Demotion::prepare_stop() {
         return row.error();
     }
     const std::string order = fmt::format("pgbalancer.order.{}", op_.operation.started_us);
-    const auto timeout = op_.config.failover_command_timeout + op_.config.switchover_drain_timeout;
+    // The script waits during the hold, which can last one and a half times switchover_drain_timeout.
+    const auto timeout = op_.config.failover_command_timeout + 2 * op_.config.switchover_drain_timeout;
     const std::string script = restart_script(order, timeout, (*row)[0], (*row)[1] == "on");
     if (Status begun = op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script)); !begun) {
         return begun;
