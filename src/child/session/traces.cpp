@@ -130,7 +130,7 @@ void note_code(Session &session, const StatementRef &statement, uint32_t effects
     }
 }
 
-// Handles a text whose outline covers only its beginning. The rest may write any table and call any function.
+// Handles a text of which only the beginning was analyzed. The rest may write any table and call any function.
 [[gnu::cold]] void note_unread_text(Session &session) {
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     const auto keeps_state = [](const CatalogUse &use) { return (use.effects & kPinSession) != 0; };

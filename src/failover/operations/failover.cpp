@@ -507,8 +507,8 @@ std::optional<ServerHistory> promoted_history(RunningOperation &op, int node) {
                          .promoted_lsn = status->received_lsn};
 }
 
-// Ends a resumed promotion whose standby has left recovery, or whose request a single pgbalancer can withdraw. Returns
-// the process's exit code, or nullopt if the steps of an ordinary failover must follow.
+// Handles a promotion that an earlier process began. It ends here if the standby has left recovery, or if a single
+// pgbalancer can withdraw the request. Returns the exit code, or nullopt if an ordinary failover must follow.
 std::optional<int> end_resumed(RunningOperation &op, int node) {
     const bool is_alone = !op.needs_permission;
     if (const Status settled = is_alone ? settle_promotion(op, node) : Ok{}; !settled) {

@@ -298,7 +298,7 @@ class NodeTable {
 
     // node_history.cpp
     ServerHistory server_history(int index) const;
-    bool apply(const PromotionEvent &event);
+    bool apply(const PromotionEvent &event); // returns true if the promotion's record has changed
     bool is_held_for_promotion() const { return (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0; }
     void set_history(const AcceptedHistory &next);
     void renumber(AcceptedHistory &history, std::span<const SavedNode> other) const;

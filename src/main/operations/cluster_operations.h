@@ -208,7 +208,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     HoldOwner hold_owner() const;
     std::string cluster_state() const;
 
-    // The promotion, whose record NodeTable owns
+    // The promotion. NodeTable owns its record.
     const Promotion &promotion() const { return parts_.nodes.promotion(); }
     void answer_request();
     void on_promoted(int node);

@@ -133,7 +133,7 @@ class WatchdogClient {
     int self() const { return parts_.config.pgbalancer_node_id; } // number of this pgbalancer
     // Returns true if this instance is the leader and its mandate is valid, so that no other can be the leader now.
     bool leads() const;
-    // Returns the index of the node whose promise is agreed, or -1 if there is none or this configuration lacks it.
+    // Returns the index of the node that the members have agreed to promote; -1 if this configuration has none.
     int promised_node() const;
     // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
     // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.

@@ -42,7 +42,7 @@ enum class Keyword : uint8_t {
     clause,      // begins a list in which a name has another role than before
     data_clause, // likewise, and the statement's literals are data from here on
     data_verb,   // if it is the first word, the statement's literals are data
-    names_thing, // a function whose literals name a setting or a sequence
+    takes_name,  // a function whose literals name a setting or a sequence
 };
 
 // The bytes of a word of at most eight letters, in lower case.
@@ -58,7 +58,7 @@ constexpr uint64_t packed_word(std::string_view word) {
 [[gnu::always_inline]] inline Keyword keyword_of(std::string_view word, uint64_t head) {
     if (word.size() > 8) {
         return spells(word, "returning")                                       ? Keyword::clause
-               : spells(word, "set_config") || spells(word, "current_setting") ? Keyword::names_thing
+               : spells(word, "set_config") || spells(word, "current_setting") ? Keyword::takes_name
                                                                                : Keyword::none;
     }
     switch (head) {
@@ -81,7 +81,7 @@ constexpr uint64_t packed_word(std::string_view word) {
     case packed_word("with"): return Keyword::data_verb;
     case packed_word("currval"):
     case packed_word("nextval"):
-    case packed_word("setval"): return Keyword::names_thing;
+    case packed_word("setval"): return Keyword::takes_name;
     default: return Keyword::none;
     }
 }
@@ -120,7 +120,7 @@ class Outliner {
             literal_kind = which;
         }
     };
-    enum class Last : uint8_t { other, point, names_thing };
+    enum class Last : uint8_t { other, point, takes_name };
     enum Separator : uint8_t { kComma, kWhen, kOr };
     // The place of the last separator of one kind.
     struct Mark {
@@ -130,12 +130,12 @@ class Outliner {
     struct Level {
         uint64_t base = 0; // the path at the start of the level or of its current clause
         uint64_t path_outside = 0;
-        bool names_thing = false; // within a call of a Keyword::names_thing
+        bool takes_name = false; // within a call of a Keyword::takes_name
         std::array<Mark, 3> marks{};
     };
 
     size_t size_at(const char *p) const { return out_.size() + static_cast<size_t>(p - uncopied_); }
-    bool is_data() const { return is_data_ && !level_->names_thing; }
+    bool is_data() const { return is_data_ && !level_->takes_name; }
     // The key is secret, so a client cannot make a new piece look like a known one.
     void mix(uint64_t value) {
         const auto product = static_cast<unsigned __int128>(path_ ^ key_[0]) * (value ^ key_[1]);
@@ -256,8 +256,8 @@ inline void Outliner::on_word(std::string_view word, bool is_quoted) {
     const std::string_view name = is_quoted ? word.substr(1, word.size() - 2) : word;
     const uint64_t lower = 0x2020202020202020ULL >> (name.size() >= 8 ? 0 : 64 - 8 * name.size());
     const Keyword keyword = keyword_of(name, head_of(name) | lower);
-    if (keyword == Keyword::names_thing) {
-        next_ = Last::names_thing;
+    if (keyword == Keyword::takes_name) {
+        next_ = Last::takes_name;
     }
     if (is_quoted || last_ == Last::point) {
         return;
@@ -293,8 +293,8 @@ inline void Outliner::on_operation(std::string_view operation) {
     case '(':
     case '[': {
         mix_bytes(operation);
-        const bool names_thing = level_->names_thing || last_ == Last::names_thing;
-        level_ = &levels_.emplace_back(Level{.base = path_, .path_outside = path_, .names_thing = names_thing});
+        const bool takes_name = level_->takes_name || last_ == Last::takes_name;
+        level_ = &levels_.emplace_back(Level{.base = path_, .path_outside = path_, .takes_name = takes_name});
         is_full_ |= levels_.size() > kMaxLevels;
         return;
     }

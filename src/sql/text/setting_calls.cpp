@@ -349,7 +349,7 @@ void add_setting_calls(std::string_view text, size_t from, size_t until, Setting
             continue;
         }
         search.charge(WordSearch::kWindow);
-        // A statement may begin after a comment whose own beginning is out of sight.
+        // A statement may begin after a comment that starts before the examined part of the text.
         before = last.ends_with('\n') || last.ends_with("*/") ? before.substr(before.size()) : before;
         const SettingCalls found =
             SettingReader(text.substr(at - before.size(), before.size() + WordSearch::kWindowBytes)).found;
