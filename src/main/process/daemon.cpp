@@ -217,13 +217,12 @@ ProcessTitle::ProcessTitle(int argc, char **argv) {
         environment_pointers_.push_back(variable.data());
     }
     environment_pointers_.push_back(nullptr);
-    original_environment_ = environ;
     environ = environment_pointers_.data();
 }
 
 ProcessTitle::~ProcessTitle() {
-    if (original_environment_ != nullptr) {
-        environ = original_environment_;
+    if (begin_ != nullptr) {
+        clearenv();
     }
 }
 

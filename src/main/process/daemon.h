@@ -41,7 +41,7 @@ Result<StartNotice> become_daemon(bool keeps_directory = false);
 class ProcessTitle {
   public:
     ProcessTitle(int argc, char **argv);
-    ~ProcessTitle(); // restores the environment pointer, because exit() still reads it
+    ~ProcessTitle(); // clears the environment: its copy is freed, and exit() may still read it
     ProcessTitle(const ProcessTitle &) = delete;
     ProcessTitle &operator=(const ProcessTitle &) = delete;
 
@@ -51,7 +51,6 @@ class ProcessTitle {
   private:
     char *begin_ = nullptr;
     size_t size_ = 0;
-    char **original_environment_ = nullptr;
     std::vector<std::string> environment_;
     std::vector<char *> environment_pointers_;
 };
