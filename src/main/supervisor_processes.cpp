@@ -34,19 +34,6 @@ namespace {
 constexpr auto kLostChildGrace = 5000ms;
 constexpr auto kForkRetry = 1000ms;
 
-std::string describe_end(int status) {
-    if (WIFSIGNALED(status)) {
-        const int signal = WTERMSIG(status);
-        return fmt::format("was killed by signal {} ({})", signal, strsignal(signal));
-    }
-    return fmt::format("ended with exit code {}", WEXITSTATUS(status));
-}
-
-bool has_crashed(int status) {
-    constexpr int kCrashes[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
-    return WIFSIGNALED(status) && std::ranges::count(kCrashes, WTERMSIG(status)) != 0;
-}
-
 void keep(ChildSpec &spec, const std::vector<int> &descriptors) {
     std::ranges::copy_if(descriptors, std::back_inserter(spec.keep), [](int descriptor) { return descriptor >= 0; });
 }
@@ -123,8 +110,8 @@ void Supervisor::spawn(ChildRecord &child) {
 }
 
 void Supervisor::reap(pid_t pid, int wait_status) {
-    if (has_crashed(wait_status) && children_.find(pid) == nullptr) {
-        log_at(LogLevel::error, "process {} {}", pid, describe_end(wait_status));
+    if (children_.find(pid) == nullptr) {
+        log_crash(pid, wait_status);
     }
     if (operations_.reap(pid, wait_status)) {
         // The operation may have changed the servers, so have health check them all now.
@@ -170,7 +157,7 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
         inbox->discard_clients(loop_);
     }
     if (stopping_) {
-        log_at(LogLevel::info, "{}", how);
+        log_at(has_crashed(wait_status) ? LogLevel::error : LogLevel::info, "{}", how);
         continue_shutdown();
         return;
     }
@@ -432,7 +419,7 @@ ChildSpec Supervisor::authenticator_role(UniqueFd &control) {
                                   .requests = questions,
                                   .fork_check = fork_check,
                                   .kill_check = [](pid_t pid) { kill(pid, SIGKILL); },
-                                  .reap_check = [] { return waitpid(-1, nullptr, WNOHANG); }});
+                                  .reap_check = [] { return reap_process(-1, WNOHANG); }});
     };
     return spec;
 }

@@ -34,13 +34,13 @@ constexpr auto kGateAwaitsWorkers = 20s;
 // Reaps the process. Kills it first if it has not exited by the deadline.
 void await_exit(pid_t pid, std::chrono::nanoseconds deadline) {
     while (monotonic_now() < deadline) {
-        if (waitpid(pid, nullptr, WNOHANG) != 0) {
+        if (reap_process(pid, WNOHANG) != 0) {
             return;
         }
         poll(nullptr, 0, 1);
     }
     kill(pid, SIGKILL);
-    waitpid(pid, nullptr, 0);
+    reap_process(pid, 0);
 }
 
 } // namespace

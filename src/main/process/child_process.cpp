@@ -16,6 +16,7 @@
 #include <poll.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <utility>
 
@@ -126,6 +127,32 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
         spec.watch->add(pid, title_of(spec), *beats);
     }
     return pid;
+}
+
+std::string describe_end(int status) {
+    if (WIFSIGNALED(status)) {
+        const int signal = WTERMSIG(status);
+        return fmt::format("was killed by signal {} ({})", signal, strsignal(signal));
+    }
+    return fmt::format("ended with exit code {}", WEXITSTATUS(status));
+}
+
+bool has_crashed(int status) {
+    constexpr int kCrashes[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+    return WIFSIGNALED(status) && std::ranges::count(kCrashes, WTERMSIG(status)) != 0;
+}
+
+void log_crash(pid_t pid, int status) {
+    if (has_crashed(status)) {
+        log_at(LogLevel::error, "process {} {}", pid, describe_end(status));
+    }
+}
+
+pid_t reap_process(pid_t pid, int options) {
+    int status = 0;
+    const pid_t ended = waitpid(pid, &status, options);
+    log_crash(ended, status);
+    return ended;
 }
 
 // ---- ChildWatch ----

@@ -39,6 +39,13 @@ struct ChildSpec {
 // only in the parent.
 Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec);
 
+// These three take a status from waitpid().
+std::string describe_end(int status);
+bool has_crashed(int status);
+void log_crash(pid_t pid, int status); // logs nothing if the process has not crashed
+// Calls waitpid(), and logs a crash.
+pid_t reap_process(pid_t pid, int options);
+
 // Finds children that have stopped working, and kills them. Supervisor only.
 //
 // fork_child() registers each child here. A killed child is reaped and replaced by its owner, as after any other death.
