@@ -198,16 +198,7 @@ def _compare(runner: Runner, options: argparse.Namespace) -> bool:
         for suite in wanted:
             direct |= runner.run("direct", suite, HOST, cluster.primary.port)
     known = _known_differences()
-    found = []
-    for mode in modes:
-        differences = _run_mode(runner, options, mode, direct)
-        if any(difference[:2] not in known for difference in differences):
-            # Some of PostgreSQL's expected plans depend on what VACUUM saw while others had a snapshot: what counts is
-            # what differs again.
-            print(f"{mode}: again, because of {', '.join(name for _, name, _ in differences)}", flush=True)
-            again = {difference[:2] for difference in _run_mode(runner, options, mode, direct)}
-            differences = [difference for difference in differences if difference[:2] in again]
-        found += differences
+    found = [difference for mode in modes for difference in _run_mode(runner, options, mode, direct)]
     failing = sorted(name for name, ok in direct.items() if not ok)
     print(f"\n{len(direct) - len(failing)} of {len(direct)} tests pass directly; not: {', '.join(failing) or 'none'}")
     if found:
