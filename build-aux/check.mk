@@ -209,11 +209,12 @@ check-world: deps
 # --- make check-long and its stages ---
 
 areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.py)))))
+installed_postgres = $$(pg_config --version | grep -oE "[0-9]+" | head -1)
 older_versions := pg13 pg14 pg16 pg17
-STAGES ?= simulation postgres pg18 $(older_versions) pg19 workers hand-over $(areas:%=long-%) deb image fuzz ubsan
+STAGES ?= simulation postgres pg18 $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image fuzz ubsan
 check-long: deps
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
-	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$$(pg_config --version | grep -oE "[0-9]+" | head -1)-pgq3
+	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$(installed_postgres)-pgq3
 	-@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
 	-@scripts/install-chart-tools
 	+@MAKE=$(MAKE) scripts/run-stages build/long "$(FROM_STAGE)" $(STAGES)
@@ -232,6 +233,9 @@ stage-workers:
 # test_handover.py checks when clients move, which this stage overrides.
 stage-hand-over:
 	+@PGBALANCER_ALWAYS_HAND_OVER=1 $(thoroughly) check-system AREA="pools state" PYTEST_ARGS='--ignore test/system/pools/test_handover.py $(quoted_pytest_args)'
+stage-extensions:
+	@scripts/install-dependencies all postgresql-$(installed_postgres)-postgis-3
+	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
 $(areas:%=stage-long-%):
 	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%)
 stage-deb stage-image:
