@@ -56,7 +56,7 @@ class Bouncer(_Target):
         self.environment = os.environ | {"PGBALANCER_CONF_NUM_INIT_CHILDREN": str(workers)} | (environment or {})
         self.process: Any = None  # the Popen, once the pooler was started
         self._programs = session.make("bin")
-        self._log_path = self.directory / "stderr"
+        self._log_path, self._log_began = self.directory / "stderr", 0
         primary = cluster.primary
         self._names = {"host": primary.host, "server_port": primary.port, "port": self.port, "directory": self.directory}
         self._names["server"] = f"host={primary.host} port={primary.port}"
@@ -129,7 +129,8 @@ class Bouncer(_Target):
     def launch(self, **how: Any) -> None:
         """Starts the process without waiting for it."""
         assert not self.running
-        with open(self._log_path, "wb") as log:
+        with open(self._log_path, "ab") as log:
+            self._log_began = log.tell()
             self.process = self.spawn(*self.arguments, stdout=log, stderr=log, **how)
         if not self.oracle:
             crashes.watch(self.directory, self.process)
@@ -171,7 +172,7 @@ class Bouncer(_Target):
 
     def log_text(self) -> str:
         """What the process has written to standard error."""
-        return self._log_path.read_text(errors="replace") if self._log_path.exists() else ""
+        return self._log_path.read_bytes()[self._log_began :].decode(errors="replace") if self._log_path.exists() else ""
 
     def await_log(self, text: str) -> None:
         await_condition(lambda: text in self.log_text(), what=f"the log has {text!r}")

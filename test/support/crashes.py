@@ -1,6 +1,6 @@
 """Finds crashes of pgbalancer's processes. The supervisor replaces a crashed child, so a test could pass without noticing one.
 
-SIGKILL is no crash here, because only tests send it.
+A child that the supervisor kills because it hangs counts too. A test's own SIGKILL does not.
 """
 
 import contextlib
@@ -11,7 +11,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 _SIGNALS = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS, signal.SIGTRAP)
-_SIGNS = (": assertion failed: ", *(f" was killed by signal {int(number)} " for number in _SIGNALS))
+_HANGS = ("; killing the process", "WARNING: killing ")
+_SIGNS = (": assertion failed: ", *_HANGS, *(f" was killed by signal {int(number)} " for number in _SIGNALS))
+# No test learns a daemon's exit status, but its workers log this when it has died.
+_LOST_DAEMON = "lost the connection to the supervisor process"
 
 
 @dataclass
@@ -36,11 +39,12 @@ def found() -> list[str]:
         codes = [process.returncode for process in watched.supervisors]
         crashes += [f"the supervisor was killed by signal {-code}" for code in codes if code and -code in _SIGNALS]
         watched.supervisors = [process for process in watched.supervisors if process.returncode is None]
+        signs = _SIGNS if codes else (*_SIGNS, _LOST_DAEMON)
         with contextlib.suppress(FileNotFoundError):
             for name in os.listdir(directory):
                 if name in ("log", "stderr") or name.endswith(".log"):
                     text = _read_on(watched, directory / name)
-                    crashes += [line for sign in _SIGNS if sign in text for line in text.splitlines() if sign in line]
+                    crashes += [line for sign in signs if sign in text for line in text.splitlines() if sign in line]
         if codes and not watched.supervisors:
             del _watches[directory]
     return crashes

@@ -25,6 +25,7 @@ class Installation:
         self.by_hand = f"port = {self.port}  # mine\nrest_api_port = {free_port()}\nunix_socket_directories = ''\n"
         self.conf.write_text(self.by_hand)
         crashes.watch(directory)
+        crashes.watch(directory / "state")
 
     def run(
         self, *arguments: str | Path, password: str | None = SUPERUSER_PASSWORD, **environment: str

@@ -1,5 +1,6 @@
 """A crash of any of pgbalancer's processes is logged, so that the tests and an operator notice it."""
 
+import contextlib
 import os
 import signal
 
@@ -28,6 +29,28 @@ def test_a_crashed_supervisor_is_found(make_balancer):
     balancer.signal(signal.SIGABRT)
     balancer.wait()
     assert crashes.found() == ["the supervisor was killed by signal 6"]
+
+
+def test_a_crashed_daemon_is_found(make_balancer):
+    balancer = make_balancer(start=False, num_init_children=1)
+    balancer.write_conf(log_destination="file", log_file=balancer.directory / "pgbalancer.log")
+    balancer.command()
+    os.kill(int(balancer.pid_path.read_text().split()[0]), signal.SIGABRT)
+    (line,) = await_condition(crashes.found)
+    assert "lost the connection to the supervisor" in line
+
+
+def test_a_crash_during_a_shutdown_is_logged(make_balancer, dbname):
+    balancer = make_balancer(log_min_messages="notice", num_init_children=1)
+    with contextlib.closing(balancer.connect(dbname=dbname)) as session:
+        session.execute("BEGIN")
+        (worker,) = balancer.worker_pids()
+        balancer.signal(signal.SIGTERM)
+        await_condition(lambda: "shutdown started" in balancer.log_text())
+        os.kill(worker, signal.SIGABRT)
+        balancer.wait()
+    (line,) = crashes.found()
+    assert f"(PID {worker}) was killed by signal 6" in line
 
 
 def test_the_crash_of_a_relay_is_logged(make_balancer, session_directory, authority, dbname):

@@ -42,6 +42,7 @@ def with_every_child(session_directory, cluster):
     peers.stop()
 
 
+@pytest.mark.crashes
 def test_every_child_is_replaced_when_it_stands_still_and_not_before(with_every_child):
     balancer = with_every_child
     titles = {"health", "watchdog", "worker 0", "worker 1", "restapi", "authenticator", "passwords"}
@@ -68,6 +69,7 @@ def test_every_child_is_replaced_when_it_stands_still_and_not_before(with_every_
     assert balancer.query("SELECT 1", dbname="postgres") == [(1,)]
 
 
+@pytest.mark.crashes
 def test_a_silent_health_process_is_named_and_a_dead_primary_is_found_after_all(moving, guard):
     balancer = guard(child_response_timeout=0)
     stopped = children(balancer)["health"]
@@ -85,6 +87,7 @@ def test_a_silent_health_process_is_named_and_a_dead_primary_is_found_after_all(
 
 
 @pytest.mark.long
+@pytest.mark.crashes
 def test_an_operation_may_wait_for_a_command_but_not_stand_still(moving, guard):
     """The command waits for longer than the limit: until a stopped worker has been replaced."""
     balancer = guard(child_response_timeout="3s", recovery_command="while kill -0 $PPID; do sleep 0.1; done")

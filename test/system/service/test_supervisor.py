@@ -253,6 +253,7 @@ def test_a_worker_that_does_not_listen_is_killed(make_balancer):
 
 
 @pytest.mark.long
+@pytest.mark.crashes
 def test_fast_shutdown_takes_bounded_time(make_balancer):
     balancer = make_balancer()
     os.kill(balancer.worker_pids()[0], signal.SIGSTOP)
