@@ -192,3 +192,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, class: '53'}
             exp_annotations: {summary: Over 20% of the statements fail with SQLSTATE class 53; run `bctl why`}
+
+  - name: an abandoned slot, and an archive that is away for two minutes
+    interval: 1m
+    input_series:
+      - series: 'pgbalancer_backend_danger{instance="a", node_id="0", hostname="db1", cause="replication_slots"}'
+        values: '1x10'
+      - series: 'pgbalancer_backend_danger{instance="a", node_id="0", hostname="db1", cause="failing_archiver"}'
+        values: '0 0 0 0 1 1 1 0'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: PgbalancerServerInDanger
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, node_id: '0', hostname: db1, cause: replication_slots}
+            exp_annotations: {summary: Node 0 (db1) can run out of disk space or transaction IDs (replication_slots); run `bctl why`}

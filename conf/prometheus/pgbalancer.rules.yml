@@ -26,6 +26,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is {{ $value | humanizeDuration }} behind the primary
+      - alert: PgbalancerServerInDanger
+        expr: pgbalancer_backend_danger == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) can run out of disk space or transaction IDs ({{ $labels.cause }}); run `bctl why`
       - alert: PgbalancerClientsWait
         expr: sum without (state) (pgbalancer_pool_clients{state="waiting"}) > 0
         for: 2m

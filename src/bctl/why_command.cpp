@@ -12,7 +12,7 @@ constexpr Field kCauseFields[] = {
 
 constexpr const char *kNoCause =
     "No client has to wait long, and no statement fails or takes longer than usual.\n"
-    "No lock queue, old transaction or lagging standby was found.\n"
+    "No lock queue, old transaction, lagging standby or danger to a server was found.\n"
     "\"bctl sessions\" shows what the clients are doing, and \"bctl health\" what is wrong with the servers.\n"
     "If a client cannot log in, pgbalancer's log has the reason.\n";
 

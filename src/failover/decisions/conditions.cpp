@@ -21,9 +21,11 @@ struct Condition {
     // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here fails the whole query.
     std::string_view query = {};
     bool needs_superuser = false;
-    bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
+    bool needs_monitor = false; // only a superuser or a member of pg_monitor is asked
+    bool costly = false;        // if true, the health process asks only every five minutes, and a failover never asks
     unsigned hinders = 0;
     bool warning = false;
+    std::optional<WaitCause> danger = {};
     // Returns the problem's message, or an empty text if there is no problem or the answers do not show one. Null if
     // only other rows use this row's answer.
     std::string (*problem)(const CheckedNode &) = nullptr;
@@ -261,6 +263,32 @@ std::string archiver_fails(const CheckedNode &subject) {
                : fmt::format("archiving of {} fails; a switchover is refused until archiving works", segment);
 }
 
+// ---- Dangers ----
+
+std::string has_lagging_slots(const CheckedNode &subject) {
+    const std::string_view slots = subject.answer("lagging_slots");
+    return slots.empty() ? ""
+                         : fmt::format("the WAL of replication slots whose receivers lag can fill the disk: {}", slots);
+}
+
+// The statistics miss a command that hangs or is not found. A former primary keeps its old statistics.
+std::string wal_is_not_archived(const CheckedNode &subject) {
+    const std::string_view failed = subject.is_primary() ? subject.answer("failing_archiver") : "";
+    const std::string_view waiting = may_monitor(subject.asked().answers) ? subject.answer("archive_backlog") : "";
+    const std::string cause = !failed.empty() ? fmt::format("archiving of {} fails", failed)
+                                              : fmt::format("{} has waited over 5 min to be archived", waiting);
+    return failed.empty() && waiting.empty() ? "" : cause + ", so WAL can fill the disk and backups lack it";
+}
+
+std::string has_old_ids(const CheckedNode &subject) {
+    std::string_view database = subject.is_primary() ? subject.answer("old_ids") : "";
+    const std::string_view percent = take_until(database, ' ');
+    return percent.empty() ? ""
+                           : fmt::format("database {} has used {}% of the transaction or multixact IDs that it can use "
+                                         "before writes stop to prevent a wraparound",
+                                         database, percent);
+}
+
 // ---- Writes on the primary ----
 
 std::string nears_wraparound(const CheckedNode &subject) {
@@ -278,6 +306,9 @@ constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
 constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
 constexpr std::string_view kSynchronousHint =
     "set synchronous_standby_names on every server to list all servers, as in ANY 1 (server0, server1, server2)";
+
+constexpr std::string_view kWraparoundHint =
+    "end old transactions, prepared transactions and replication slots, and run VACUUM in that database";
 
 constexpr Condition kConditions[] = {
     {.name = "watchdog_disks",
@@ -403,7 +434,7 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersKeepingWal,
      .problem = slots_lose_wal},
     // The five largest slots that hold more WAL than the server would have anyway. A standby's copies of failover slots
-    // are never active. The row is costly, because its message changes with each answer, and is then logged again.
+    // are never active.
     {.name = "unused_slots",
      .query = "SELECT string_agg(slot_name || ' ' || pg_size_pretty(held), chr(10)) FROM (SELECT slot_name, held "
               "FROM pg_replication_slots s, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN "
@@ -412,11 +443,41 @@ constexpr Condition kConditions[] = {
               "AND held > greatest(pg_size_bytes(current_setting('wal_keep_size')), "
               "least(pg_size_bytes(current_setting('max_wal_size')), pg_size_bytes('1GB'))) "
               "ORDER BY held DESC LIMIT 5) largest",
-     .costly = true,
      .hinders = kHindersKeepingWal,
      .warning = true,
+     .danger = WaitCause::replication_slots,
      .problem = has_unused_slots},
+    // A connected receiver usually catches up after a bulk load, so the limit is higher.
+    {.name = "lagging_slots",
+     .query = "SELECT string_agg(slot_name || ' holds ' || pg_size_pretty(held), ', ') FROM (SELECT slot_name, held "
+              "FROM pg_replication_slots, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN "
+              "pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn) held "
+              "WHERE active AND held > greatest(pg_size_bytes(current_setting('wal_keep_size')), "
+              "4 * pg_size_bytes(current_setting('max_wal_size'))) ORDER BY held DESC LIMIT 5) largest",
+     .danger = WaitCause::replication_slots,
+     .problem = has_lagging_slots,
+     .hint = "check why the standby or subscriber does not confirm the WAL; max_slot_wal_keep_size limits slots"},
+    {.name = "may_monitor", .query = "has_function_privilege('pg_ls_archive_statusdir()', 'EXECUTE')"},
+    {.name = "archive_backlog",
+     .query =
+         "CASE WHEN current_setting('archive_mode') = 'always' OR current_setting('archive_mode') = 'on' "
+         "AND NOT pg_is_in_recovery() THEN (SELECT min(replace(name, '.ready', '')) "
+         "FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND modification < now() - interval '5 min') END",
+     .needs_monitor = true,
+     .danger = WaitCause::failing_archiver,
+     .problem = wal_is_not_archived,
+     .hint = "see the server's log, and repair archive_command or the archive; never delete files in pg_wal"},
 
+    // Half of the IDs are used, and autovacuum should have frozen the old rows long ago.
+    {.name = "old_ids",
+     .query = "SELECT greatest(ids, multixacts) / 21474836 || ' ' || datname FROM pg_database, age(datfrozenxid) ids, "
+              "mxid_age(datminmxid) multixacts WHERE datconnlimit <> -2 AND ("
+              "ids > greatest(2 ^ 30, current_setting('autovacuum_freeze_max_age')::int + 1e8) OR "
+              "multixacts > greatest(2 ^ 30, current_setting('autovacuum_multixact_freeze_max_age')::int + 1e8)) "
+              "ORDER BY greatest(ids, multixacts) DESC, datname LIMIT 1",
+     .danger = WaitCause::wraparound,
+     .problem = has_old_ids,
+     .hint = kWraparoundHint},
     // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
     // The wraparound query skips a database whose DROP was interrupted, as PostgreSQL's own check does.
     {.name = "wraparound",
@@ -424,7 +485,7 @@ constexpr Condition kConditions[] = {
               "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2107483647",
      .hinders = kHindersCommits,
      .problem = nears_wraparound,
-     .hint = "end old transactions, prepared transactions and replication slots, and run VACUUM in that database"},
+     .hint = kWraparoundHint},
 
     // A standby that finds a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
     // point past the record. A pause requested by a user lies between two records.
@@ -587,7 +648,7 @@ std::vector<std::string_view> conditions_in(QueryScope scope) {
     std::vector<std::string_view> names;
     for (const Condition &condition : kConditions) {
         if (!condition.query.empty() && (scope.superuser || !condition.needs_superuser) &&
-            (scope.costly || !condition.costly)) {
+            (scope.superuser || scope.monitor || !condition.needs_monitor) && (scope.costly || !condition.costly)) {
             names.push_back(condition.name);
         }
     }
@@ -625,6 +686,11 @@ NodeRole reported_role(const Answers &answers) {
         return NodeRole::unknown;
     }
     return found->second == "true" ? NodeRole::standby : NodeRole::primary;
+}
+
+bool may_monitor(const Answers &answers) {
+    const auto found = answers.find("may_monitor");
+    return found != answers.end() && found->second == "true";
 }
 
 bool has_no_source(const Answers &answers) {
@@ -694,7 +760,8 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
         const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
         for (const Condition &condition : kConditions) {
             const unsigned hinders = condition.hinders & possible;
-            if (const std::string message = hinders == 0 ? std::string() : condition.problem(subject);
+            const auto danger = subject.asked().present ? condition.danger : std::nullopt;
+            if (const std::string message = hinders == 0 && !danger ? std::string() : condition.problem(subject);
                 !message.empty()) {
                 std::string_view rest = message;
                 const std::string_view text = condition.hint.empty() ? take_until(rest, '\t') : rest;
@@ -703,11 +770,22 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
                                     .hinders = hinders,
                                     .warning = condition.warning,
                                     .message = std::string(text),
-                                    .hint = std::string(condition.hint.empty() ? rest : condition.hint)});
+                                    .hint = std::string(condition.hint.empty() ? rest : condition.hint),
+                                    .danger = danger});
             }
         }
     }
     return problems;
+}
+
+std::vector<WaitCause> all_dangers() {
+    std::vector<WaitCause> dangers;
+    for (const Condition &condition : kConditions) {
+        if (condition.danger && std::ranges::count(dangers, *condition.danger) == 0) {
+            dangers.push_back(*condition.danger);
+        }
+    }
+    return dangers;
 }
 
 bool concerns_operator(const Config &config, const Problem &problem) {

@@ -256,7 +256,8 @@ void ConditionWatch::begin_queries() {
     if (costly) {
         refused_.clear();
     }
-    asked_ = conditions_in({.superuser = connection_.is_superuser(), .costly = costly});
+    const bool monitor = may_monitor(last_answers(shared_, index_));
+    asked_ = conditions_in({.superuser = connection_.is_superuser(), .costly = costly, .monitor = monitor});
     std::erase_if(asked_, [this](std::string_view condition) { return refused_.contains(condition); });
     queries_.assign(1, asked_);
     answers_.clear();
@@ -311,12 +312,13 @@ void ConditionWatch::log_changes() {
     std::map<std::string_view, std::string> now;
     commits_wait_ = false;
     for (const Problem &problem : find_problems(last_answers(shared_, config_))) {
-        if (problem.node != index_ || !concerns_operator(config_, problem)) {
+        if (problem.node != index_ || !(problem.danger || concerns_operator(config_, problem))) {
             continue;
         }
         commits_wait_ = commits_wait_ || problem.prevents(kHindersCommits);
         now[problem.condition] = problem.message;
-        if (logged_[problem.condition] != problem.message) {
+        // The supervisor logs a danger once, with its event. The figures in the message keep changing.
+        if (!problem.danger && logged_[problem.condition] != problem.message) {
             log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node {}: {}",
                    backend().id, problem.text());
         }

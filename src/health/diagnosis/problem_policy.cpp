@@ -355,7 +355,7 @@ int problem_rank(const WaitExplanation &problem) {
     case WaitCause::standby_lag: return 3;
     case WaitCause::changed_load: return 4;
     case WaitCause::interruption: return 5; // it is over, but explains lost connections
-    default: return 7;                      // failed logins may be a stranger's
+    default: return 7;                      // dangers harm no client yet, and failed logins may be a stranger's
     }
 }
 
@@ -376,6 +376,15 @@ WaitExplanation explain_former_primary(const NodeSnapshot &node, int64_t lasted_
                       "this server has.",
                       command);
     }
+    return writer.finish(lasted_ms);
+}
+
+WaitExplanation explain_danger(WaitCause cause, const ServerActivity &server, std::string_view message,
+                               std::string hint, int64_t lasted_ms) {
+    ExplanationWriter writer(cause, server.id);
+    writer.say(fmt::format("Node {} ({}, port {}): {}.", server.id, server.host, server.port, message), "");
+    hint[0] = static_cast<char>(toupper(hint[0]));
+    writer.advise(hint + ".");
     return writer.finish(lasted_ms);
 }
 

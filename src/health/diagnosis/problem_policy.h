@@ -92,4 +92,8 @@ int problem_rank(const WaitExplanation &problem);
 // A node that was replaced as the primary, and is no standby yet.
 WaitExplanation explain_former_primary(const NodeSnapshot &node, int64_t lasted_ms);
 
+// Takes the message and the hint of a danger; see failover/conditions.h.
+WaitExplanation explain_danger(WaitCause cause, const ServerActivity &server, std::string_view message,
+                               std::string hint, int64_t lasted_ms);
+
 } // namespace pgbalancer

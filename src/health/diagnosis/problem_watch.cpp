@@ -1,6 +1,7 @@
 #include "health/diagnosis/problem_watch.h"
 
 #include "common/clock.h"
+#include "failover/conditions.h"
 
 #include <algorithm>
 #include <functional>
@@ -35,6 +36,7 @@ void ProblemWatch::check(int64_t now_ms) {
         check_pools();
         check_standbys();
         check_former_primaries();
+        check_dangers();
     }
 }
 
@@ -277,6 +279,20 @@ void ProblemWatch::check_former_primaries() {
             (node.status == NodeStatus::down || node.status == NodeStatus::quarantined) &&
             !is_becoming_standby(shared_, index)) {
             problems_.push_back(explain_former_primary(node, (wall_now_us() - node.last_status_change_us) / 1000));
+        }
+    }
+}
+
+void ProblemWatch::check_dangers() {
+    const auto before = std::exchange(dangers_since_ms_, {});
+    for (const Problem &problem : find_problems(last_answers(shared_, config_))) {
+        if (problem.danger) {
+            const std::pair key(problem.node, problem.condition);
+            const int64_t since_ms = dangers_since_ms_[key] = before.contains(key) ? before.at(key) : now_ms_;
+            const BackendConfig &node = config_.backends[static_cast<size_t>(problem.node)];
+            problems_.push_back(explain_danger(*problem.danger,
+                                               {.id = node.id, .host = node.hostname, .port = node.port},
+                                               problem.message, problem.hint, now_ms_ - since_ms));
         }
     }
 }

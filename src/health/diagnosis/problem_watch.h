@@ -14,6 +14,8 @@
 #include <map>
 #include <optional>
 #include <set>
+#include <string_view>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
@@ -65,6 +67,7 @@ class ProblemWatch {
     std::optional<WaitExplanation> check_logins(int row) const;
     void check_standbys();
     void check_former_primaries();
+    void check_dangers();
     LagFacts lag_facts(const NodeReport &node);
 
     SharedState &shared_;
@@ -77,6 +80,7 @@ class ProblemWatch {
     std::map<int, NodeHistory> nodes_; // by node index
     int primary_ = -1;                 // the last node that was the primary
     int64_t crashed_ms_ = 0;           // the last WaitsShm::crashed_ms that was seen
+    std::map<std::pair<int, std::string_view>, int64_t> dangers_since_ms_; // by node index and condition
     std::vector<WaitExplanation> problems_;
     std::set<int> pools_with_timeouts_;
 };

@@ -3,12 +3,16 @@
 // A condition is one row of the table kConditions in conditions.cpp: what is asked, which operations it hinders,
 // the message and the hint. The health process asks every server and stores the answers in shared memory. Health and
 // the forecast judge those answers; the operations, `init` and `check --online` ask again. Nothing here does I/O.
+//
+// A *danger* is a problem that will stop the server if it lasts, because the disk fills or the transaction IDs run out.
+// It need not hinder an operation. `why`, health and the metrics name it.
 #pragma once
 
 #include "config/config.h"
 #include "shm/shared_state.h"
 
 #include <map>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -54,6 +58,7 @@ struct Problem {
     bool warning = false; // the problem is reported to the operator, but does not stop an operation
     std::string message;  // without the node's name
     std::string hint;
+    std::optional<WaitCause> danger = {};
 
     bool prevents(unsigned hindrances) const { return !warning && (hinders & hindrances) != 0; }
     std::string text() const { return hint.empty() ? message : fmt::format("{} ({})", message, hint); }
@@ -63,6 +68,7 @@ struct Problem {
 struct QueryScope {
     bool superuser = true;
     bool costly = true;
+    bool monitor = false; // the user has pg_monitor; see may_monitor()
 };
 // Returns the names of the conditions in `scope` that a server is asked about.
 std::vector<std::string_view> conditions_in(QueryScope scope);
@@ -73,6 +79,9 @@ std::string conditions_query(const BackendConfig &server, QueryScope scope);
 Answers read_answers(std::span<const std::vector<std::string>> rows);
 // The role that the server had when it answered.
 NodeRole reported_role(const Answers &answers);
+
+// Returns true if the user that has got these answers may be asked the conditions that need pg_monitor.
+bool may_monitor(const Answers &answers);
 
 // Returns true if the server is a standby without primary_conninfo, which therefore reads only the archive.
 bool has_no_source(const Answers &answers);
@@ -104,6 +113,9 @@ void store_answers(SharedState &shared, int node, const Answers &answers);
 // Returns all problems, ordered by node and then by table row. A problem lists only the operations that pgbalancer may
 // perform on that node in its current role.
 std::vector<Problem> find_problems(const ClusterAnswers &cluster);
+
+// The dangers that the table has.
+std::vector<WaitCause> all_dangers();
 
 // Returns false for a problem that hinders only a switchover, if neither switchover nor failover is configured.
 bool concerns_operator(const Config &config, const Problem &problem);

@@ -159,6 +159,9 @@ constexpr std::string_view name_of(WaitCause cause) {
     case WaitCause::changed_load: return "changed_load";
     case WaitCause::long_statements: return "long_statements";
     case WaitCause::failed_logins: return "failed_logins";
+    case WaitCause::replication_slots: return "replication_slots";
+    case WaitCause::failing_archiver: return "failing_archiver";
+    case WaitCause::wraparound: return "wraparound";
     }
     return {};
 }

@@ -36,6 +36,10 @@ enum class WaitCause : uint8_t {
     long_statements,
     failed_logins,
     interruption, // a recent crash, restart or change of the primary
+    // Dangers, which stop a server later (failover/conditions.h)
+    replication_slots,
+    failing_archiver,
+    wraparound,
 };
 constexpr bool is_problem(WaitCause cause) { return cause >= WaitCause::server_errors; }
 

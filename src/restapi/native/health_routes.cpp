@@ -154,7 +154,7 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
         }
     }
     for (const Problem &problem : find_problems(last_answers(shared, api.config()))) {
-        if (problem.prevents(kDegradesHealth)) {
+        if (problem.prevents(kDegradesHealth) || problem.danger) {
             add(fmt::format("node {}: {}", id_of_node(shared, problem.node), problem.message));
         }
     }

@@ -4,6 +4,7 @@
 #include "common/json.h"
 #include "config.h"
 #include "failover/commit_holders.h"
+#include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "pgclient/logins.h"
 #include "restapi/core/api_server.h"
@@ -42,6 +43,7 @@ class ClusterMetrics {
         write_nodes();
         write_durations();
         write_readiness();
+        write_dangers();
         write_operations();
         write_watchdog();
         write_pool();
@@ -154,6 +156,18 @@ class ClusterMetrics {
                 if (result.state != LoginVerdict::unknown) {
                     node_sample(node, result.is_bad() ? 0 : 1, {"login", name_of(purpose)});
                 }
+            }
+        }
+    }
+
+    void write_dangers() {
+        const std::vector<Problem> problems = find_problems(last_answers(shared_, config_));
+        text_.family("backend_danger", gauge,
+                     "1 if this cause can fill a node's disk or use up its transaction IDs, else 0");
+        for (const NodeReport &node : nodes_) {
+            for (const WaitCause cause : all_dangers()) {
+                const auto is_it = [&](const Problem &one) { return one.node == node.index && one.danger == cause; };
+                node_sample(node, std::ranges::any_of(problems, is_it) ? 1 : 0, {"cause", name_of(cause)});
             }
         }
     }

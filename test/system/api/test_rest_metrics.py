@@ -52,7 +52,7 @@ retries_total{reason}, bytes_total{direction}, worker_restarts_total, watchdog_s
 sqlstate_errors_total{class},
 watchdog_writes, watchdog_virtual_ip, errors_total, cancel_requests_total, client_handovers_total, statement_cache_hits_total, statement_cache_misses_total,
 failover_ready, failover_automatic, maintenance, backend_login_ok{node_id,hostname,login}, tls_clients, tls_handshakes_total{result},
-clients_logging_in, login_failures_total, login_refusals_total,
+clients_logging_in, login_failures_total, login_refusals_total, backend_danger{node_id,hostname,cause},
 pool_clients{database,user,state}, pool_timeouts_total{database,user,timeout}, pool_wait_duration_seconds_bucket{database,user,le},
 pool_wait_duration_seconds_sum{database,user}, pool_wait_duration_seconds_count{database,user},
 pool_query_duration_seconds_bucket{database,user,le}, pool_query_duration_seconds_sum{database,user},
@@ -236,6 +236,7 @@ MOVED_ELSEWHERE = {
     "backend_is_duplicate", "backend_synchronous",
     "tls_clients", 'tls_handshakes_total{result="success"}', 'tls_handshakes_total{result="failure"}',
     "clients_logging_in", "login_failures_total", "login_refusals_total",
+    'backend_danger{cause="replication_slots"}', 'backend_danger{cause="failing_archiver"}', 'backend_danger{cause="wraparound"}',
 }  # fmt: skip
 
 
