@@ -11,7 +11,7 @@ constexpr Field kCauseFields[] = {
     {"Sentence", "sentence"}, {"Advice", "advice"},     {"Command", "command"}};
 
 constexpr const char *kNoCause =
-    "No client has to wait long, and no statement fails or takes longer than usual.\n"
+    "No client has to wait long, and no statement fails more often or takes longer than usual.\n"
     "No lock queue, old transaction, lagging standby or danger to a server was found.\n"
     "\"bctl sessions\" shows what the clients are doing, and \"bctl health\" what is wrong with the servers.\n"
     "If a client cannot log in, pgbalancer's log has the reason.\n";

@@ -159,6 +159,23 @@ Rise Trend::error_share(size_t kind) const {
     return rise;
 }
 
+Rise Trend::unbroken_errors(size_t kind, int64_t pause) const {
+    Rise rise{.since = kinds_[kind].last};
+    for (auto span = spans_.rbegin(); span != spans_.rend() && rise.since - span->end < pause; ++span) {
+        rise.since = span->errors[kind] > 0 ? span->begin : rise.since;
+    }
+    double past_errors = 0;
+    for (const Span &span : spans_) {
+        const bool is_past = span.begin < rise.since;
+        (is_past ? rise.past_runs : rise.runs) += span.runs;
+        (is_past ? past_errors : rise.amount) += span.errors[kind];
+        rise.recent_errors += span.end > kinds_[kind].last - kRecentSeconds ? span.errors[kind] : 0;
+    }
+    rise.level = rise.amount / std::max(rise.runs, 1.0);
+    rise.usual = past_errors / std::max(rise.past_runs, 1.0);
+    return rise;
+}
+
 // The median ignores an earlier incident, in which a few runs took very long.
 Rise Trend::run_ms() const {
     return find_rise([this](size_t i) { return Ratio{spans_[i].ms, spans_[i].runs, spans_[i].runs}; }, true);

@@ -51,6 +51,8 @@ class Trend {
     const std::array<ErrorKind, kErrorKinds> &error_kinds() const { return kinds_; }
 
     Rise error_share(size_t kind) const; // `high_spans` counts the spans that have `recent_errors`
+    // All errors since the last pause of `pause` seconds, however small their share. `high_spans` is not set.
+    Rise unbroken_errors(size_t kind, int64_t pause) const;
     Rise run_ms() const;
     Rise runs_per_second() const;
 

@@ -19,6 +19,9 @@ using ChangeKind = StatementChange::Kind;
 
 constexpr size_t kMostErrorFindings = 3;
 constexpr int64_t kErrorsLastSeconds = 20;
+// Each deadlock stalls several sessions for deadlock_timeout. So their number counts, and not their share of the calls.
+constexpr std::string_view kDeadlock = "40P01";
+constexpr double kManyDeadlocks = 5; // Rise::recent_errors of all statements of a pool
 
 constexpr double kSlowerFactor = 5;
 constexpr double kBusierFactor = 3;
@@ -57,6 +60,7 @@ struct ErrorRise {
     Rise rise = {};
     int64_t quiet = 0;   // seconds since the last error
     size_t subjects = 0; // of the pool, that fail alike
+    double recent_errors = 0; // of all these subjects
 };
 
 // 25P02 follows from another error. problem_policy.h and wait_policy.h name the logins that a limit or a server
@@ -87,7 +91,8 @@ bool is_unusual_share(const Rise &rise, std::string_view code, const TrendName &
     }
     const bool is_conflict = code == "40001"; // grows with each burst, and applications retry
     return share >= 0.9 || (share >= 0.25 && !rise.has_past() && !is_conflict) ||
-           (share >= (is_conflict ? 0.25 : 0.05) && share >= 4 * usual);
+           (share >= (is_conflict ? 0.25 : 0.05) && share >= 4 * usual) ||
+           (share >= 0.01 && share >= kLargeFactor * usual && !is_conflict);
 }
 
 // A person who mistypes causes a few errors. A restart of a server causes many, but only for a moment.
@@ -107,20 +112,25 @@ std::vector<ErrorRise> find_error_rises(const Trends &trends, int64_t now, bool 
             if (code.empty() || now - kind.last >= kErrorsLastSeconds || is_named_elsewhere(code, are_logins)) {
                 continue;
             }
-            const Rise rise = trend.error_share(i);
+            const Rise rise = code == kDeadlock ? trend.unbroken_errors(i, kErrorsLastSeconds) : trend.error_share(i);
             const bool has_recovered = kind.runs_after * rise.amount / rise.runs >= 5; // so many errors were due
-            if (!has_recovered && has_enough_errors(rise, code) && is_unusual_share(rise, code, trend.name)) {
+            if (code == kDeadlock ||
+                (!has_recovered && has_enough_errors(rise, code) && is_unusual_share(rise, code, trend.name))) {
                 ErrorRise &group = groups[{trend.name.database.view(), trend.name.user.view(), code}];
-                group = rise.amount > group.rise.amount ? ErrorRise{&trend, code, rise, now - kind.last, group.subjects}
-                                                        : group;
+                if (rise.amount > group.rise.amount) {
+                    group = {&trend, code, rise, now - kind.last, group.subjects, group.recent_errors};
+                }
                 group.subjects++;
+                group.recent_errors += rise.recent_errors;
             }
         }
     }
     std::vector<ErrorRise> found;
     found.reserve(groups.size());
     for (const auto &[key, group] : groups) {
-        found.push_back(group);
+        if (group.trend != nullptr && (group.sqlstate != kDeadlock || group.recent_errors >= kManyDeadlocks)) {
+            found.push_back(group);
+        }
     }
     // What has worked before comes first.
     std::ranges::stable_sort(found, std::greater(), [](const ErrorRise &one) {
@@ -336,7 +346,7 @@ double usual_run_ms(const Trend &trend, int64_t now) {
 
 std::vector<WaitExplanation> explain_failing_statements(const Trends &statements, int64_t now) {
     std::vector<WaitExplanation> found;
-    for (const auto &[trend, code, rise, quiet, subjects] : find_error_rises(statements, now, false)) {
+    for (const auto &[trend, code, rise, quiet, subjects, recent_errors] : find_error_rises(statements, now, false)) {
         const int64_t lasted_ms = (now - rise.since) * 1000;
         const ErrorOrigin origin =
             trend->name.last_error.sqlstate.view() == code ? trend->name.last_error : ErrorOrigin();
@@ -382,7 +392,7 @@ std::vector<WaitExplanation> explain_logins(const Trends &users, int64_t now) {
             found.push_back(writer.finish(lasted_ms, {}, trend.name.user.view()));
         }
     }
-    for (const auto &[trend, code, rise, quiet, subjects] : find_error_rises(users, now, true)) {
+    for (const auto &[trend, code, rise, quiet, subjects, recent_errors] : find_error_rises(users, now, true)) {
         const int64_t lasted_ms = (now - rise.since) * 1000;
         ExplanationWriter writer(WaitCause::failed_logins);
         writer.say(fmt::format("Logins of one user fail with {} since {}.", error_text(code), span_text(lasted_ms)),

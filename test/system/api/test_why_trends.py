@@ -71,6 +71,26 @@ def test_one_failing_statement_is_named_among_reads_until_it_works(incident, val
     incident.await_relief([])
 
 
+def test_deadlocks_are_named_although_most_calls_succeed(incident):
+    start(incident).rows("INSERT INTO orders VALUES (1), (2)")
+    first, second = clients = incident.clients(2, user="postgres")
+    # Each round has statements of its own, so that none of them fails often.
+    for number in range(6):
+        lock = f"SELECT id AS round{number} FROM orders WHERE id = %d FOR UPDATE"
+        for _ in range(30):
+            first.rows(lock % 1)
+        for client, row in (first, 1), (second, 2):
+            client.rows("BEGIN; SET LOCAL deadlock_timeout = '20ms'")
+            client.rows(lock % row)
+        incident.send([first], lock % 2)
+        incident.send([second], lock % 1)
+        assert [one.fields["C"] for client in clients for one in client.receive_ready() if one.kind == b"E"] == ["40P01"]
+        for client in clients:
+            client.rows("ROLLBACK")
+    cause = incident.await_cause("failing_statements", "40P01 (deadlock)")
+    assert "FROM orders WHERE id = ? FOR UPDATE" in cause["sentence"] and "same order" in cause["advice"]
+
+
 def test_a_missing_partition_is_told_from_a_check_with_the_same_sqlstate(incident):
     start(incident).rows("CREATE TABLE events (day int) PARTITION BY RANGE (day)")
     repeat(incident, 1, "INSERT INTO events VALUES (1)")
