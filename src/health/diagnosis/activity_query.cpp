@@ -19,7 +19,22 @@ constexpr auto kActivityRetry = 10s; // the server logs each error
 // Needs no privilege, but other users' states, addresses and statements are hidden without pg_monitor. pg_locks and
 // pg_blocking_pids() briefly stop the server's lock manager, so they are used only if a process waits or is hidden.
 constexpr const char *kActivityQuery =
-    "WITH awaited AS MATERIALIZED (SELECT pid, locktype, mode FROM pg_catalog.pg_locks WHERE NOT granted) "
+    "WITH locks AS MATERIALIZED (SELECT *, ROW(locktype, database, relation, page, tuple, virtualxid, transactionid, "
+    "classid, objid, objsubid)::text AS object FROM pg_catalog.pg_locks "
+    "WHERE NOT granted OR pid IS NULL AND mode <> 'SIReadLock'), "
+    "awaited AS MATERIALIZED (SELECT pid, locktype, mode FROM locks WHERE NOT granted), "
+    // A prepared transaction's locks have no pid, and one of them is on its own XID. If any of the locks on an object
+    // conflicts with a request, the strongest does.
+    "behind_prepared AS MATERIALIZED (SELECT DISTINCT ON (w.pid) w.pid, p.transaction FROM locks w "
+    "JOIN locks held USING (object) JOIN locks own ON own.virtualtransaction = held.virtualtransaction "
+    "JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = own.transactionid "
+    "WHERE NOT w.granted AND held.granted AND own.granted AND own.locktype = 'transactionid' "
+    "ORDER BY w.pid, pg_catalog.array_position(ARRAY["
+    "'AccessExclusiveLock', 'ExclusiveLock', 'ShareRowExclusiveLock', 'ShareLock', 'ShareUpdateExclusiveLock', "
+    "'RowExclusiveLock', 'RowShareLock', 'AccessShareLock'], held.mode), p.prepared), "
+    // A text in another database's encoding could make this query fail.
+    "readable AS (SELECT datname FROM pg_catalog.pg_database "
+    "WHERE pg_catalog.pg_encoding_to_char(encoding) = pg_catalog.getdatabaseencoding()) "
     "SELECT pid, usename, datname, application_name, pg_catalog.host(client_addr), state, "
     "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - state_change))::int8, "
     "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - xact_start))::int8, "
@@ -32,17 +47,29 @@ constexpr const char *kActivityQuery =
     "'(?n)(?:^|;|[*]/) *((?:ALTER|DROP|CREATE|LOCK) (?:TABLE|INDEX|UNIQUE INDEX|VIEW|TRIGGER)|"
     "TRUNCATE|VACUUM|CLUSTER|REINDEX|REFRESH MATERIALIZED VIEW) ') END, "
     "wait_event = 'SyncRep', "
-    // A text in another database's encoding could make this query fail.
-    "CASE WHEN xact_start < pg_catalog.now() - interval '1 s' AND datid IN (SELECT oid FROM pg_catalog.pg_database "
-    "WHERE pg_catalog.pg_encoding_to_char(encoding) = pg_catalog.getdatabaseencoding()) "
-    "THEN pg_catalog.left(query, 1024) END, pg_catalog.current_setting('synchronous_standby_names') <> '' "
-    "FROM pg_catalog.pg_stat_activity a";
-constexpr size_t kActivityColumns = 14;
+    "CASE WHEN xact_start < pg_catalog.now() - interval '1 s' AND datname IN (TABLE readable) "
+    "THEN pg_catalog.left(query, 1024) END, pg_catalog.current_setting('synchronous_standby_names') <> '', "
+    "CASE WHEN wait_event_type = 'Lock' OR backend_type IS NULL "
+    "THEN (SELECT transaction FROM behind_prepared b WHERE b.pid = a.pid) END "
+    "FROM pg_catalog.pg_stat_activity a "
+    // The prepared transactions follow, with the pid 0. A mark before the identifier tells an empty one from none.
+    "UNION ALL SELECT 0, owner, database, "
+    "CASE WHEN database IN (TABLE readable) OR gid ~ '^[ -~]*$' THEN '=' || gid END, NULL, NULL, NULL, "
+    "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - prepared))::int8, "
+    "NULL, NULL, NULL, NULL, NULL, NULL, transaction FROM pg_catalog.pg_prepared_xacts";
+constexpr size_t kActivityColumns = 15;
 
 using Processes = decltype(ServerActivity::processes);
 
 // The session's standard_conforming_strings is not known, so a string's end is in doubt from the first backslash on.
 std::string shown_activity_text(std::string_view sql) { return without_constants(sql.substr(0, sql.find('\\')), {}); }
+
+PreparedTransaction prepared_transaction_of(const std::vector<std::string> &row) {
+    return {.identifier = row[3].empty() ? std::nullopt : std::optional(row[3].substr(1)),
+            .user = row[1],
+            .database = row[2],
+            .age_ms = number_or_zero<int64_t>(row[7])};
+}
 
 // Continues the times of the processes that still wait, and of those that still head a chain.
 void add_lock_times(Processes &now, const Processes &before, int64_t passed_ms) {
@@ -99,11 +126,16 @@ void ActivityQuery::on_result(const PGresult &result) {
     }
     activity.unknown.clear();
     activity.is_silent = false;
+    activity.prepared.clear();
     const auto before = std::exchange(activity.processes, {});
     const int64_t passed_ms = (asked_at_ - std::exchange(known_at_, asked_at_)) / 1ms;
     int clients = 0;
     for (const std::vector<std::string> &row : result_rows(result)) {
         const auto pid = number_or_zero<int32_t>(row[0]);
+        if (pid == 0) {
+            activity.prepared[number_or_zero<uint32_t>(row[14])] = prepared_transaction_of(row);
+            continue;
+        }
         ServerProcess &process = activity.processes[pid];
         process = {.user = row[1],
                    .database = row[2],
@@ -114,7 +146,8 @@ void ActivityQuery::on_result(const PGresult &result) {
                    .transaction_ms = row[7].empty() ? -1 : std::max<int64_t>(number_or_zero<int64_t>(row[7]), 0),
                    .command = row[10],
                    .awaits_standby = row[11] == "t",
-                   .statement = shown_activity_text(row[12])};
+                   .statement = shown_activity_text(row[12]),
+                   .prepared_blocker = number_or_zero<uint32_t>(row[14])};
         std::string_view lock = row[8];
         process.lock_type = take_until(lock, ' ');
         process.lock_mode = take_until(lock, ' ');
@@ -134,6 +167,7 @@ void ActivityQuery::fail(std::string why, bool timed_out) {
     activity.is_silent = timed_out;
     activity.unknown = std::move(why);
     activity.processes.clear();
+    activity.prepared.clear();
     due_ = monotonic_now() + (timed_out ? kActivityTimeout : kActivityRetry);
     on_done_();
 }

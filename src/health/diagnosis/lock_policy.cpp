@@ -18,6 +18,8 @@ constexpr int64_t kGuessedLockWaitMs = 5000; // at a server that cannot be asked
 constexpr int64_t kHarmfulLockWaitMs = 10000;
 constexpr size_t kManyLockWaits = 3;
 constexpr size_t kLinksWithDetails = 5; // a longer chain would not fit into the sentence
+constexpr const char *kRepairStandby = "Commits wait for a synchronous standby; start or repair one. Do not cancel "
+                                       "them: they would report success, and a failover could lose them.";
 
 using LockWaiters = std::map<int32_t, std::vector<int32_t>>; // by blocker
 
@@ -68,10 +70,11 @@ bool awaits_strong_lock(const ServerProcess &process) {
 bool blocks_for_long(const LockHolder &holder, const ServerActivity &server) {
     const int64_t transaction_ms = holder.own != nullptr       ? holder.own->block_ms
                                    : holder.process != nullptr ? holder.process->transaction_ms
+                                   : holder.prepared != nullptr ? holder.prepared->age_ms
                                                                : 0;
     const bool is_same_session = holder.own == nullptr || holder.own->held_ms >= server.age_ms + kStuckMs;
     // A busy row's lock passes from holder to holder, and none of them is to blame.
-    const bool keeps_lock = holder.process == nullptr || holder.process->head_ms >= kLastingLockWaitMs;
+    const bool keeps_lock = (holder.process != nullptr ? holder.process->head_ms : transaction_ms) >= kLastingLockWaitMs;
     return keeps_lock && holder.has_lasted() && is_same_session &&
            std::ranges::any_of(holder.blocked, [&](const auto *held) {
                const ServerProcess &process = server.processes.at(held->pid);
@@ -90,6 +93,21 @@ std::string held_up_text(const LockHolder &holder, const ServerActivity &server)
         }
     }
     return {};
+}
+
+void find_oldest_prepared(LockHolder &holder, const ServerActivity &server, const std::map<int32_t, int32_t> &behind) {
+    for (const HeldConnection *held : holder.blocked) {
+        int32_t pid = held->pid;
+        while (behind.at(pid) != holder.pid) {
+            pid = behind.at(pid);
+        }
+        const auto found = server.prepared.find(server.processes.at(pid).prepared_blocker);
+        if (found != server.prepared.end() &&
+            (holder.prepared == nullptr || found->second.age_ms > holder.prepared->age_ms)) {
+            holder.prepared_xid = found->first;
+            holder.prepared = &found->second;
+        }
+    }
 }
 
 // Returns what the holder runs, for operators.
@@ -124,6 +142,9 @@ std::vector<LockHolder> find_lock_holders(const QueueFacts &facts) {
             });
             if (!holder.blocked.empty()) {
                 holder.own = find_own(facts.all_connections, node, pid);
+                if (pid == 0) {
+                    find_oldest_prepared(holder, *server, behind);
+                }
                 holders.push_back(std::move(holder));
             }
         }
@@ -140,15 +161,23 @@ size_t count_blocked(const std::vector<LockHolder> &holders) {
     return all.size();
 }
 
+bool may_be_victim(const HeldConnection &held, const ServerActivity &server) {
+    const auto found = server.processes.find(held.pid);
+    return held.is_running &&
+           (!server.unknown.empty() || (found != server.processes.end() && !found->second.blockers.empty()));
+}
+
 bool LockExplainer::awaits_standby(const HeldConnection &held) const {
     const auto &processes = facts_.servers.at(held.node)->processes;
     return processes.contains(held.pid) && processes.at(held.pid).awaits_standby;
 }
 
-void LockExplainer::advise_stopping_safely(const HeldList &culprits, std::string_view durable) {
+void LockExplainer::advise_stopping_safely(HeldList culprits, std::string_view durable) {
+    std::erase_if(culprits, [this](const auto *held) { return may_be_victim(*held, *facts_.servers.at(held->node)); });
     if (std::ranges::any_of(culprits, [this](const auto *held) { return awaits_standby(*held); })) {
-        advise("Commits wait for a synchronous standby; start or repair one. Do not cancel them: they would report "
-               "success, and a failover could lose them.");
+        advise(kRepairStandby);
+    } else if (culprits.empty()) {
+        advise(fmt::format("{} {}", kLookForLocks, durable));
     } else {
         advise_stopping(culprits, durable);
     }
@@ -183,27 +212,41 @@ void LockExplainer::explain_lock_holders(const std::vector<LockHolder> &holders,
                 pids.push_back(holder.pid);
             }
         }
-        advise(fmt::format("The holder is no client of this pgbalancer; ask its owner. {} Only if the clients cannot "
+        const ServerActivity &server = *facts_.servers.at(worst.node);
+        if (std::ranges::any_of(pids, [&server](int32_t pid) { return server.processes.at(pid).awaits_standby; })) {
+            advise(kRepairStandby);
+        } else {
+            advise(fmt::format("The holder is no client of this pgbalancer; ask its owner. {} Only if the clients cannot "
                            "wait, end the holder at the server, as a superuser; its transaction is rolled back.",
                            process.state.starts_with("idle")
                                ? "idle_in_transaction_session_timeout limits idle transactions."
                                : kLetWorkFinish),
-               terminating(*facts_.servers.at(worst.node), is_among(pids)));
+               terminating(server, is_among(pids)));
+        }
+    } else if (worst.prepared != nullptr) {
+        explain_prepared_holder(worst, start, held_up + end);
     } else {
-        const bool is_prepared = worst.pid == 0;
-        say(fmt::format("{} {}{}", start,
-                        is_prepared ? "a prepared transaction" : "the server itself, such as for replay or vacuum",
-                        end));
-        HeldList waiting = worst.blocked;
-        std::erase_if(waiting, [](const HeldConnection *held) { return held->session == 0; });
-        const char *lasting = is_prepared ? "The lock lasts until COMMIT PREPARED or ROLLBACK PREPARED; see "
-                                            "pg_prepared_xacts."
-                                          : "On a standby, the lock lasts until its transaction on the primary ends.";
-        waiting.empty() ? advise(lasting) : advise_stopping_safely(waiting, lasting);
+        say(fmt::format("{} the server itself, such as for replay or vacuum{}", start, end));
+        advise("On a standby, the lock lasts until its transaction on the primary ends. A vacuum that prevents a "
+               "wraparound must finish. lock_timeout limits such waits.");
     }
     tell_operators(holder_statement(worst, holders.size() > 1));
     say_chain(worst);
     advise_cheaper(worst);
+}
+
+void LockExplainer::explain_prepared_holder(const LockHolder &holder, const std::string &start, const std::string &end) {
+    const PreparedTransaction &prepared = *holder.prepared;
+    say(fmt::format("{} {}, prepared {} ago{}", start, name_of_prepared(holder.prepared_xid, prepared),
+                    span_text(prepared.age_ms), end),
+        fmt::format("{} a prepared transaction.", start));
+    advise("The lock lasts until COMMIT PREPARED or ROLLBACK PREPARED, even after a restart; see pg_prepared_xacts. "
+           "Ask the transaction manager which is right. Roll back, as a superuser, only if no other part of the "
+           "transaction has committed; its changes are lost.",
+           prepared.identifier ? psql_command(*facts_.servers.at(holder.node),
+                                              "ROLLBACK PREPARED " + enclosed(*prepared.identifier, '\'', "''"),
+                                              prepared.database)
+                               : "");
 }
 
 // If the server cannot be asked, an idle transaction that is older than all stuck statements is the likely cause.

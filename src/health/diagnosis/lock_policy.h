@@ -16,25 +16,31 @@ namespace pgbalancer {
 // A server is asked for its locks when a statement has run there for this long.
 inline constexpr int64_t kSlowStatementMs = 2000;
 
-// A server process that blocks others and waits for no lock itself.
+// A server process that blocks others and waits for no lock itself, or a prepared transaction, whose `pid` is 0.
 struct LockHolder {
     int node = 0;
     int32_t pid = 0;
     const HeldConnection *own = nullptr; // null if the process is not pgbalancer's
     const ServerProcess *process = nullptr;
+    uint32_t prepared_xid = 0;
+    const PreparedTransaction *prepared = nullptr; // the oldest one that blocks a process; null if it has just ended
     HeldList blocked = {};
 
     bool is_other_client() const { return own == nullptr && process != nullptr && !process->user.empty(); }
     bool has_lasted() const {
-        return own != nullptr
-                   ? own->held_ms >= kStuckMs
-                   : process == nullptr || process->transaction_ms < 0 || process->transaction_ms >= kStuckMs;
+        return own != nullptr       ? own->held_ms >= kStuckMs
+               : process != nullptr ? process->transaction_ms < 0 || process->transaction_ms >= kStuckMs
+                                    : prepared != nullptr && prepared->age_ms >= kStuckMs;
     }
 };
 
 // Returns the holders that block connections of the queue, the worst first. A deadlock has no holder.
 std::vector<LockHolder> find_lock_holders(const QueueFacts &facts);
 size_t count_blocked(const std::vector<LockHolder> &holders);
+
+// Whether the session waits for a lock, or may do so because the server's locks are not known. Stopping such a session
+// frees nothing for long: the application sends the statement again.
+bool may_be_victim(const HeldConnection &held, const ServerActivity &server);
 
 // Writes the part of an explanation that concerns locks. `start` begins the sentence, as in "3 wait".
 class LockExplainer : public wait_text::ExplanationWriter {
@@ -47,14 +53,16 @@ class LockExplainer : public wait_text::ExplanationWriter {
     void say_if_locks_unknown(int node);
 
   protected:
-    // Like advise_stopping(), unless a commit waits for a standby. If canceled, that commit would report success.
-    void advise_stopping_safely(const HeldList &culprits, std::string_view durable);
+    // Like advise_stopping(), but spares possible victims. Stops no session if a commit waits for a standby: if
+    // canceled, that commit would report success.
+    void advise_stopping_safely(HeldList culprits, std::string_view durable);
 
     bool awaits_standby(const HeldConnection &held) const;
 
     const QueueFacts &facts_;
 
   private:
+    void explain_prepared_holder(const LockHolder &holder, const std::string &start, const std::string &end);
     void say_chain(const LockHolder &holder);
     void advise_cheaper(const LockHolder &holder);
     std::string name_in_chain(int node, int32_t pid) const;

@@ -1,6 +1,7 @@
 #include "health/diagnosis/trend_policy.h"
 
 #include "common/text.h"
+#include "health/diagnosis/lock_policy.h"
 #include "health/diagnosis/problem_policy.h"
 #include "health/diagnosis/wait_text.h"
 
@@ -549,6 +550,8 @@ std::optional<WaitExplanation> explain_long_statements(const PresentFacts &prese
     // No command stops what may be a migration, a backup, or a commit that waits unseen for a standby.
     if (is_silent) {
         writer.advise("Check that server, its load and the network.");
+    } else if (server == nullptr || may_be_victim(longest, *server)) {
+        writer.advise(fmt::format("{} If they do not, check the plan with EXPLAIN.", kLookForLocks));
     } else if (most.size() >= kManyLongRuns && longest.is_query && !lower_case(longest.statement).starts_with("copy")) {
         writer.advise_on_sessions(
             "Check the query's plan with EXPLAIN. query_timeout limits statements. Cancel these queries only if they "

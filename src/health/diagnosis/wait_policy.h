@@ -62,6 +62,15 @@ struct ServerProcess {
     int64_t head_ms = -1;        // likewise, that the process blocks others and has no blocker; -1 = not now
     bool awaits_standby = false; // a commit waits for a synchronous standby
     std::string statement = {};  // the latest of a lasting transaction, without constants; only operators may see it
+    uint32_t prepared_blocker = 0; // the XID of a prepared transaction that has locked the awaited object
+};
+
+// A row of pg_prepared_xacts.
+struct PreparedTransaction {
+    std::optional<std::string> identifier = {}; // not known if it is in another encoding
+    std::string user = {};
+    std::string database = {};
+    int64_t age_ms = 0;
 };
 
 struct ServerActivity {
@@ -74,6 +83,7 @@ struct ServerActivity {
     int free_connections = 0;
     bool may_await_standbys = false; // synchronous_standby_names is set
     std::map<int32_t, ServerProcess> processes = {};
+    std::map<uint32_t, PreparedTransaction> prepared = {}; // by XID
 };
 
 struct WaitingPool {

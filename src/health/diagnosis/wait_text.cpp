@@ -49,9 +49,12 @@ std::string shell_quoted(std::string_view word) {
     return is_plain ? fmt::format("\"{}\"", word) : enclosed(word, '\'', R"('"'"')");
 }
 
-std::string psql_command(const ServerActivity &server, std::string_view sql) {
-    return fmt::format("psql -h {} -p {} -U postgres -d postgres -c {}", shell_quoted(server.host), server.port,
-                       shell_quoted(sql));
+std::string psql_command(const ServerActivity &server, std::string_view sql, std::string_view database) {
+    if (database.empty() || database.find_first_of("=:") != std::string_view::npos) {
+        return {};
+    }
+    return fmt::format("psql -h {} -p {} -U postgres -d {} -c {}", shell_quoted(server.host), server.port,
+                       database == "postgres" ? "postgres" : shell_quoted(database), shell_quoted(sql));
 }
 
 std::string terminating(const ServerActivity &server, std::string_view condition) {
@@ -65,6 +68,12 @@ std::string is_among(std::span<const int32_t> pids) {
 
 std::string name_of_session(const HeldConnection &held) {
     return fmt::format("session {}{}", held.session, in_brackets({held.application, held.address}));
+}
+
+std::string name_of_prepared(uint32_t xid, const PreparedTransaction &prepared) {
+    return fmt::format(
+        "prepared transaction{}{}", prepared.identifier ? " " + enclosed(*prepared.identifier, '\'', "''") : "",
+        in_brackets({fmt::format("XID {}", xid), "user " + prepared.user, "database " + prepared.database}));
 }
 
 void ExplanationWriter::say(const std::string &text, const std::optional<std::string> &for_clients) {

@@ -14,6 +14,8 @@ namespace pgbalancer::wait_text {
 
 inline constexpr const char *kLimitIdleTransactions = "Make the application end its transactions before it does other "
                                                       "work; idle_transaction_timeout limits idle transactions.";
+inline constexpr const char *kLookForLocks =
+    "Check in pg_stat_activity whether the statements wait for a lock; canceling them would then not help.";
 inline constexpr const char *kLetWorkFinish =
     "A stopped statement loses all its work, so let a migration, an index build or a backup finish if you can.";
 
@@ -22,11 +24,13 @@ std::string counted(uint64_t count, std::string_view one, std::string_view many)
 // Returns " (a, b)" with those details that are known.
 std::string in_brackets(std::vector<std::string> details);
 std::string name_of_session(const HeldConnection &held);
+std::string name_of_prepared(uint32_t xid, const PreparedTransaction &prepared);
 std::string state_text(const HeldConnection &held);
 std::string enclosed(std::string_view text, char quote, std::string_view inner_quote);
 // Quotes a word for the shell. It uses no backslash, because bctl would print two.
 std::string shell_quoted(std::string_view word);
-std::string psql_command(const ServerActivity &server, std::string_view sql);
+// Returns an empty text if psql would take the database's name for a connection string.
+std::string psql_command(const ServerActivity &server, std::string_view sql, std::string_view database = "postgres");
 std::string terminating(const ServerActivity &server, std::string_view condition);
 // An SQL condition for as many of the processes as fit into a command.
 std::string is_among(std::span<const int32_t> pids);

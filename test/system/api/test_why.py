@@ -301,19 +301,6 @@ def session_mode(incident):
     return waiters
 
 
-def prepared_transaction(incident):
-    incident.start()
-    holder, *victims = incident.clients(5)
-    waiters = incident.clients(1)
-    incident.lock_a_row(holder)
-    holder.rows(f"PREPARE TRANSACTION '{incident.dbname}'")
-    incident.stack.callback(incident.cluster.primary.query, f"ROLLBACK PREPARED '{incident.dbname}'", dbname=incident.dbname)
-    incident.occupy(victims, UPDATE)
-    incident.send(waiters, WRITE)
-    incident.await_cause("lock_holder", "4 wait for a lock of a prepared transaction")
-    return waiters
-
-
 def detached_primary(incident):
     incident.start(failover_hold_timeout=120)
     waiters = incident.clients(1)
@@ -334,7 +321,7 @@ def two_full_workers(incident):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "plant", [two_full_workers, prepared_transaction, detached_primary, role_limit, unasked_full_server, stopped_primary, session_mode]
+    "plant", [two_full_workers, detached_primary, role_limit, unasked_full_server, stopped_primary, session_mode]
 )
 def test_the_printed_command_ends_rarer_forms_of_the_causes(incident, plant):
     waiters = plant(incident)

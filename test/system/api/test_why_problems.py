@@ -119,6 +119,57 @@ def test_a_lock_is_named_although_each_waiting_statement_times_out(incident):
     assert incident.await_cause("lock_holder", "idle in transaction")["command"].startswith("bctl sessions end")
 
 
+def prepare(incident, client, identifier):
+    literal = "'" + identifier.replace("'", "''") + "'"
+    client.rows(f"PREPARE TRANSACTION {literal}")
+    incident.stack.callback(client.query, f"ROLLBACK PREPARED {literal}")
+    return literal
+
+
+@pytest.mark.parametrize(
+    "lock, settings", [(UPDATE, {"max_pool": 3}), ("LOCK stock IN SHARE MODE", WITHOUT_PG_MONITOR)], ids=["row, full pool", "table"]
+)
+def test_the_printed_command_ends_the_prepared_transaction_that_blocks(incident, tmp_path, lock, settings):
+    incident.start(**settings)
+    (manager,) = incident.clients(1, incident.cluster.primary)
+    victims = incident.clients(4)
+    manager.rows("CREATE TABLE stock AS SELECT 0 AS n")
+    manager.rows("BEGIN; TABLE stock")
+    prepare(incident, manager, f"harmless {incident.dbname}")
+    manager.rows(f"BEGIN; {lock}")
+    literal = prepare(incident, manager, f"""xa'; --" $(touch {tmp_path}/run) é""")
+    incident.send(victims, UPDATE)
+    cause = incident.await_cause("lock_holder", f"for a lock of prepared transaction {literal} (XID ")
+    assert cause["sessions"] == [] and cause["action"] is None
+    incident.run_printed_command()
+    incident.await_relief(victims)
+    assert manager.rows(f"SELECT count(*) FROM pg_prepared_xacts WHERE database = '{incident.dbname}'") == manager.rows("SELECT 1")
+    assert not (tmp_path / "run").exists()
+
+
+def test_no_command_cancels_the_readers_behind_a_replayed_lock(incident):
+    incident.own_cluster(PostgresCluster(incident.session, standbys=1))
+    incident.start(max_pool=8, database_name0="postgres", database_target0="standby", read_your_writes="off")
+    (migration,) = incident.clients(1, incident.cluster.primary, user="postgres")
+    migration.rows("CREATE TABLE stock AS SELECT 0 AS n")
+    migration.rows("BEGIN; LOCK stock")
+    incident.cluster.primary.query("SELECT pg_switch_wal()")
+    incident.cluster.await_replay()
+    readers = incident.send(incident.clients(3, user="postgres"), "TABLE stock")
+    assert not incident.await_cause("lock_holder", "the server itself")["command"]
+    migration.rows("COMMIT")
+    incident.await_relief(readers)
+
+
+def test_no_command_cancels_statements_whose_locks_are_not_known(incident):
+    server = incident.cluster.primary
+    incident.start(max_pool=2, database_name0=incident.dbname, database_hostname0=server.host, database_port0=server.port)
+    incident.lock_a_row(*incident.clients(1, server))
+    incident.send(incident.clients(3), UPDATE)
+    cause = incident.await_cause("slow_statements", "locks are not known")
+    assert not cause["command"] and "wait for a lock" in cause["advice"]
+
+
 def test_commits_that_wait_for_a_synchronous_standby_are_named(incident):
     incident.own_cluster(PostgresCluster(incident.session, standbys=1, synchronous_standby_names="*", synchronous_commit="local"))
     incident.start()

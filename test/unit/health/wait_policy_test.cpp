@@ -63,6 +63,12 @@ struct FullPool {
             server.processes[held[i].pid].lock_mode = i == 1 ? "AccessExclusiveLock" : "AccessShareLock";
         }
     }
+    PreparedTransaction &prepare(const char *identifier) {
+        block(0);
+        server.processes[101].prepared_blocker = 700;
+        server.prepared[600] = {"older", "app", "shop", 90000};
+        return server.prepared[700] = {identifier, "app", "shop", 60000};
+    }
     void pin(const char *reason) {
         for (HeldConnection &one : held) {
             one.pin_reason = reason;
@@ -112,9 +118,15 @@ TEST(each_state_has_its_cause_and_command) {
         {"dozens of ordinary requests", [](FullPool &p) { p = FullPool(64); p.pin(""); }, slow_statements, "", "idle_transaction_timeout"},
         {"waiting commits", [](FullPool &p) { p.run_slowly(); p.server.processes[100].awaits_standby = p.server.processes[101].awaits_standby = true; }, slow_statements, "", "; 2 commits wait for a synchronous standby."},
         {"a busy row", [](FullPool &p) { p.block(100); p.held[0].held_ms = 50; }, lock_holder, ""},
-        {"a deadlock", [](FullPool &p) { p.block(102); }, slow_statements, "bctl sessions cancel 10 11 12 13"},
-        {"a prepared transaction", [](FullPool &p) { p.block(0); }, lock_holder, "bctl sessions cancel 11 12 13"},
-        {"replay", [](FullPool &p) { p.block(7); p.server.processes[7] = {}; }, lock_holder, "bctl sessions cancel 11 12 13"},
+        {"a deadlock", [](FullPool &p) { p.block(102); }, slow_statements, "bctl sessions cancel 10"},
+        {"locks that are not known", [](FullPool &p) { p.run_slowly(); p.server.unknown = "refused"; }, slow_statements, "", "whether the statements wait for a lock"},
+        {"a prepared transaction", [](FullPool &p) { p.prepare("xa-1"); }, lock_holder,
+         R"x(psql -h "db" -p 5432 -U postgres -d "shop" -c "ROLLBACK PREPARED 'xa-1'")x", "prepared transaction 'xa-1' (XID 700, user app, database shop), prepared 60 s ago"},
+        {"whose identifier cannot be printed", [](FullPool &p) { p.prepare("a\nb"); }, lock_holder, "", "XID 700"},
+        {"whose database looks like a connection string", [](FullPool &p) { p.prepare("xa-1").database = "host=elsewhere"; }, lock_holder, ""},
+        {"that is young", [](FullPool &p) { p.prepare("xa-1").age_ms = 5; }, lock_holder, "", "from one short transaction to the next"},
+        {"another client's commit without its standby", [](FullPool &p) { p.block(7); p.server.processes[7] = {.user = "etl", .awaits_standby = true}; }, lock_holder, "", "Do not cancel"},
+        {"replay", [](FullPool &p) { p.block(7); p.server.processes[7] = {}; }, lock_holder, ""},
         {"another client", [](FullPool &p) { p.block(7); p.server.processes[7] = {.user = "etl"}; }, lock_holder,
          R"x(psql -h "db" -p 5432 -U postgres -d postgres -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid IN (7)")x"},
         {"listeners", [](FullPool &p) { p.pin("listen"); p.facts.pools[0].queued = 2; }, pinned_sessions, "bctl sessions end 12 13"},
