@@ -50,14 +50,17 @@ constexpr const char *kActivityQuery =
     "CASE WHEN xact_start < pg_catalog.now() - interval '1 s' AND datname IN (TABLE readable) "
     "THEN pg_catalog.left(query, 1024) END, pg_catalog.current_setting('synchronous_standby_names') <> '', "
     "CASE WHEN wait_event_type = 'Lock' OR backend_type IS NULL "
-    "THEN (SELECT transaction FROM behind_prepared b WHERE b.pid = a.pid) END "
+    "THEN (SELECT transaction FROM behind_prepared b WHERE b.pid = a.pid) END, "
+    "CASE WHEN backend_xid IS NOT NULL THEN 'all' WHEN backend_xmin IS NULL THEN NULL "
+    "WHEN NOT pg_catalog.pg_is_in_recovery() THEN 'database' "
+    "WHEN pg_catalog.current_setting('hot_standby_feedback')::bool THEN 'all' END "
     "FROM pg_catalog.pg_stat_activity a "
     // The prepared transactions follow, with the pid 0. A mark before the identifier tells an empty one from none.
     "UNION ALL SELECT 0, owner, database, "
     "CASE WHEN database IN (TABLE readable) OR gid ~ '^[ -~]*$' THEN '=' || gid END, NULL, NULL, NULL, "
     "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - prepared))::int8, "
-    "NULL, NULL, NULL, NULL, NULL, NULL, transaction FROM pg_catalog.pg_prepared_xacts";
-constexpr size_t kActivityColumns = 15;
+    "NULL, NULL, NULL, NULL, NULL, NULL, transaction, NULL FROM pg_catalog.pg_prepared_xacts";
+constexpr size_t kActivityColumns = 16;
 
 using Processes = decltype(ServerActivity::processes);
 
@@ -147,7 +150,10 @@ void ActivityQuery::on_result(const PGresult &result) {
                    .command = row[10],
                    .awaits_standby = row[11] == "t",
                    .statement = shown_activity_text(row[12]),
-                   .prepared_blocker = number_or_zero<uint32_t>(row[14])};
+                   .prepared_blocker = number_or_zero<uint32_t>(row[14]),
+                   .keeps = row[15] == "all"        ? ServerProcess::DeadRows::all
+                            : row[15] == "database" ? ServerProcess::DeadRows::of_database
+                                                    : ServerProcess::DeadRows::none};
         std::string_view lock = row[8];
         process.lock_type = take_until(lock, ' ');
         process.lock_mode = take_until(lock, ' ');

@@ -68,13 +68,14 @@ bool awaits_strong_lock(const ServerProcess &process) {
 // Whether sessions have waited long for this holder. Applications elect a leader by waiting for an advisory lock, so
 // such a wait counts only behind an open transaction.
 bool blocks_for_long(const LockHolder &holder, const ServerActivity &server) {
-    const int64_t transaction_ms = holder.own != nullptr       ? holder.own->block_ms
-                                   : holder.process != nullptr ? holder.process->transaction_ms
+    const int64_t transaction_ms = holder.own != nullptr        ? holder.own->block_ms
+                                   : holder.process != nullptr  ? holder.process->transaction_ms
                                    : holder.prepared != nullptr ? holder.prepared->age_ms
-                                                               : 0;
+                                                                : 0;
     const bool is_same_session = holder.own == nullptr || holder.own->held_ms >= server.age_ms + kStuckMs;
     // A busy row's lock passes from holder to holder, and none of them is to blame.
-    const bool keeps_lock = (holder.process != nullptr ? holder.process->head_ms : transaction_ms) >= kLastingLockWaitMs;
+    const bool keeps_lock =
+        (holder.process != nullptr ? holder.process->head_ms : transaction_ms) >= kLastingLockWaitMs;
     return keeps_lock && holder.has_lasted() && is_same_session &&
            std::ranges::any_of(holder.blocked, [&](const auto *held) {
                const ServerProcess &process = server.processes.at(held->pid);
@@ -200,8 +201,9 @@ void LockExplainer::explain_lock_holders(const std::vector<LockHolder> &holders,
                                                                 : "The application has not released an advisory lock.");
     } else if (worst.is_other_client()) {
         const ServerProcess &process = *worst.process;
-        say(fmt::format("{} server process {}{}{}{}", start, worst.pid,
-                        in_brackets({"user " + process.user, process.application, process.address}) + held_up,
+        say(fmt::format("{} server process {}{} on node {}{}{}{}", start, worst.pid,
+                        in_brackets({"user " + process.user, process.application, process.address}),
+                        facts_.servers.at(worst.node)->id, held_up,
                         process.state.empty() ? ""
                                               : fmt::format(", {} for {}", process.state, span_text(process.state_ms)),
                         end),
@@ -216,12 +218,13 @@ void LockExplainer::explain_lock_holders(const std::vector<LockHolder> &holders,
         if (std::ranges::any_of(pids, [&server](int32_t pid) { return server.processes.at(pid).awaits_standby; })) {
             advise(kRepairStandby);
         } else {
-            advise(fmt::format("The holder is no client of this pgbalancer; ask its owner. {} Only if the clients cannot "
-                           "wait, end the holder at the server, as a superuser; its transaction is rolled back.",
-                           process.state.starts_with("idle")
-                               ? "idle_in_transaction_session_timeout limits idle transactions."
-                               : kLetWorkFinish),
-               terminating(server, is_among(pids)));
+            advise(
+                fmt::format("The holder is no client of this pgbalancer; ask its owner. {} Only if the clients cannot "
+                            "wait, end the holder at the server, as a superuser; its transaction is rolled back.",
+                            process.state.starts_with("idle")
+                                ? "idle_in_transaction_session_timeout limits idle transactions."
+                                : kLetWorkFinish),
+                terminating(server, is_among(pids)));
         }
     } else if (worst.prepared != nullptr) {
         explain_prepared_holder(worst, start, held_up + end);
@@ -235,7 +238,8 @@ void LockExplainer::explain_lock_holders(const std::vector<LockHolder> &holders,
     advise_cheaper(worst);
 }
 
-void LockExplainer::explain_prepared_holder(const LockHolder &holder, const std::string &start, const std::string &end) {
+void LockExplainer::explain_prepared_holder(const LockHolder &holder, const std::string &start,
+                                            const std::string &end) {
     const PreparedTransaction &prepared = *holder.prepared;
     say(fmt::format("{} {}, prepared {} ago{}", start, name_of_prepared(holder.prepared_xid, prepared),
                     span_text(prepared.age_ms), end),
@@ -243,10 +247,10 @@ void LockExplainer::explain_prepared_holder(const LockHolder &holder, const std:
     advise("The lock lasts until COMMIT PREPARED or ROLLBACK PREPARED, even after a restart; see pg_prepared_xacts. "
            "Ask the transaction manager which is right. Roll back, as a superuser, only if no other part of the "
            "transaction has committed; its changes are lost.",
-           prepared.identifier ? psql_command(*facts_.servers.at(holder.node),
-                                              "ROLLBACK PREPARED " + enclosed(*prepared.identifier, '\'', "''"),
-                                              prepared.database)
-                               : "");
+           prepared.identifier
+               ? psql_command(*facts_.servers.at(holder.node),
+                              "ROLLBACK PREPARED " + enclosed(*prepared.identifier, '\'', "''"), prepared.database)
+               : "");
 }
 
 // If the server cannot be asked, an idle transaction that is older than all stuck statements is the likely cause.

@@ -59,8 +59,8 @@ struct ErrorRise {
     const Trend *trend = nullptr;
     std::string_view sqlstate = {};
     Rise rise = {};
-    int64_t quiet = 0;   // seconds since the last error
-    size_t subjects = 0; // of the pool, that fail alike
+    int64_t quiet = 0;        // seconds since the last error
+    size_t subjects = 0;      // of the pool, that fail alike
     double recent_errors = 0; // of all these subjects
 };
 
@@ -213,40 +213,82 @@ bool are_most_slower(const StatementChange &worst, std::span<const StatementChan
     return alike >= 3 && 3 * alike >= 2 * std::ssize(all);
 }
 
-// Adds what the servers show beside a slowdown: waits for standbys or locks, work that began with it, or an older
-// transaction, which keeps dead rows from being removed.
-void add_circumstance(LoadFinding &finding, const StatementChange &change, const PresentFacts &present) {
+// A transaction or statement at a server, other than the slow statement.
+struct OtherWork {
+    std::string name = {}; // with its node; empty = there is none
+    int64_t age_ms = 0;
+    bool competes = false; // it may rather be taking the primary's processors and disks
+};
+
+struct Circumstances {
+    uint64_t blocked = 0; // sessions of the statement's database that wait for locks
+    uint64_t commits = 0; // that wait for a synchronous standby
+    OtherWork companion;  // has run since about the time of the change
+    OtherWork oldest;     // keeps dead rows
+};
+
+std::string on_node(const ServerActivity &server) {
+    return fmt::format(" on node {} ({}, port {})", server.id, server.host, server.port);
+}
+
+Circumstances find_circumstances(const StatementChange &change, const PresentFacts &present) {
+    const std::string_view client_database = change.trend->name.database.view();
+    std::string_view database = client_database; // at the server
     std::map<std::pair<int, int32_t>, const HeldConnection *> own;
     for (const HeldConnection &held : present.connections) {
         own[{held.node, held.pid}] = &held;
+        database = held.client_database == client_database ? held.database : database;
     }
-    uint64_t blocked = 0;
-    uint64_t commits = 0;
-    std::string companion;
-    std::string oldest;
-    int64_t oldest_ms = std::max(change.seconds * 1000, kLongRunMs);
+    // Anything shorter may be a run of the statement itself.
+    const auto shortest_ms = static_cast<int64_t>(3 * (change.time.level + kStuckMs));
+    Circumstances found{.companion = {}, .oldest = {.age_ms = shortest_ms}};
     for (const auto &[node, server] : present.servers) {
+        for (const auto &[xid, prepared] : server->prepared) {
+            if (prepared.age_ms > found.oldest.age_ms) {
+                found.oldest = {name_of_prepared(xid, prepared) + on_node(*server), prepared.age_ms};
+            }
+        }
         for (const auto &[pid, process] : server->processes) {
+            using enum ServerProcess::DeadRows;
             const HeldConnection *held = own[{node, pid}];
             const std::string name =
-                held != nullptr && held->session != 0
-                    ? name_of_session(*held)
-                    : fmt::format("server process {}{}", pid, in_brackets({process.user, process.application}));
+                (held != nullptr && held->session != 0
+                     ? name_of_session(*held)
+                     : fmt::format("server process {}{}", pid, in_brackets({process.user, process.application}))) +
+                on_node(*server);
             if (process.awaits_standby) {
-                commits += held != nullptr ? 1 : 0;
-            } else if (!process.blockers.empty() && held != nullptr) {
-                blocked += held->client_database == change.trend->name.database.view() ? 1 : 0;
-            } else if (process.state == "active" && process.blockers.empty() && !process.database.empty() &&
-                       process.transaction_ms >= 0 &&
-                       static_cast<double>(process.state_ms) >= 3 * (change.time.level + kStuckMs) &&
-                       std::abs(process.state_ms / 1000 - change.seconds) <= kLastingSeconds && companion.empty()) {
-                companion = name;
-            } else if (!process.user.empty() && !process.database.empty() && process.transaction_ms > oldest_ms) {
-                oldest = name;
-                oldest_ms = process.transaction_ms;
+                found.commits += held != nullptr ? 1 : 0;
+                continue;
+            }
+            if (!process.blockers.empty() && held != nullptr) {
+                found.blocked += held->client_database == client_database ? 1 : 0;
+                continue;
+            }
+            const bool is_companion = process.state == "active" && process.blockers.empty() &&
+                                      !process.database.empty() && process.transaction_ms >= 0 &&
+                                      process.state_ms >= shortest_ms &&
+                                      std::abs(process.state_ms / 1000 - change.seconds) <= kLastingSeconds;
+            if (is_companion && found.companion.name.empty()) {
+                found.companion = {name};
+            }
+            // Without pg_monitor, only the age of pgbalancer's own transactions is known.
+            const int64_t age_ms = std::max(process.transaction_ms, held != nullptr ? held->block_ms : 0);
+            if ((process.keeps == all || (process.keeps == of_database && process.database == database)) &&
+                !process.user.empty() && !lower_case(process.statement).starts_with("vacuum") &&
+                age_ms > found.oldest.age_ms) {
+                found.oldest = {name, age_ms, is_companion && !server->is_standby};
             }
         }
     }
+    return found;
+}
+
+// Adds what the servers show beside a slowdown: waits for standbys or locks, an older transaction, which keeps dead
+// rows from being removed, or work that began with the slowdown. `may_be_bloat` says that dead rows would explain it.
+void add_circumstance(LoadFinding &finding, const StatementChange &change, const PresentFacts &present,
+                      bool may_be_bloat) {
+    const auto [blocked, commits, companion, oldest] = find_circumstances(change, present);
+    const bool came_first = !oldest.name.empty() && oldest.age_ms / 1000 + kShortestPastSeconds >= change.seconds;
     if (!change.trend->name.is_query && commits > 0 && 2 * static_cast<double>(commits) >= change.load) {
         finding.clause +=
             fmt::format(", and {} for a synchronous standby", counted(commits, "commit waits", "commits wait"));
@@ -255,13 +297,22 @@ void add_circumstance(LoadFinding &finding, const StatementChange &change, const
         finding.clause += fmt::format(", and {} for locks", counted(blocked, "session waits", "sessions wait"));
         finding.advice = "Shorten the transactions that lock the same rows or tables; \"bctl sessions\" shows them. "
                          "More connections would not help.";
-    } else if (!companion.empty()) {
-        finding.clause += fmt::format(", when {} began other work that still runs", companion);
+    } else if (came_first && may_be_bloat && !oldest.competes) {
+        finding.blames_transaction = true;
+        finding.clause = fmt::format("{} has kept VACUUM from removing dead rows for {}, and {}", oldest.name,
+                                     span_text(oldest.age_ms), finding.clause);
+        finding.advice = "Dead rows slow down tables that change often, such as queues. End that transaction, unless "
+                         "it is a backup or a migration, and VACUUM the statement's tables. A standby keeps the "
+                         "primary's dead rows through hot_standby_feedback. If the statement stays slow, check its "
+                         "plan with EXPLAIN.";
+    } else if (!companion.name.empty()) {
+        finding.clause += fmt::format(", when {} began other work that still runs", companion.name);
         finding.advice =
             "That work may slow the server down; consider a quieter time or a standby for it. " + finding.advice;
-    } else if (!oldest.empty() && change.is_slower) {
-        finding.clause += fmt::format(", while {} has had a transaction open for {}", oldest, span_text(oldest_ms));
-        finding.advice += " An old transaction keeps VACUUM from removing dead rows.";
+    } else if (!oldest.name.empty() && oldest.age_ms >= (came_first ? kLongRunMs : kLoneLongRunMs)) {
+        finding.clause += fmt::format(", while {} has kept VACUUM from removing dead rows for {}", oldest.name,
+                                      span_text(oldest.age_ms));
+        finding.advice += " Dead rows slow down tables that change often.";
     }
 }
 
@@ -278,6 +329,8 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
                             "ANALYZE or VACUUM. "
                             "Check the last deployment or migration. More connections would add load to the server.",
                         .is_slow = change.is_slower || change.time.level >= kSlowRunMs};
+    const bool is_commit =
+        lower_case(finding.statement).starts_with("commit") || lower_case(finding.statement).starts_with("end");
     if (change.kind == ChangeKind::busier) {
         finding.clause = fmt::format("a statement of {} runs {} times a second instead of {} since {}, and {}", owner,
                                      rate, figure_text(change.rate.usual), since, takes);
@@ -296,7 +349,7 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
             "If the statements share a table, check its indexes. More connections would add load to the server.";
     } else {
         finding.clause = fmt::format("a statement of {} {} since {}", owner, takes, since);
-        if (lower_case(finding.statement).starts_with("commit") || lower_case(finding.statement).starts_with("end")) {
+        if (is_commit) {
             const bool has_standby =
                 std::ranges::any_of(present.servers, [](const auto &one) { return one.second->may_await_standbys; });
             finding.clause +=
@@ -306,7 +359,7 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
         }
     }
     if (finding.is_slow) {
-        add_circumstance(finding, change, present);
+        add_circumstance(finding, change, present, change.kind == ChangeKind::slower && !is_commit);
     }
     return finding;
 }

@@ -430,7 +430,8 @@ class Explainer : LockExplainer {
                 fmt::format("One user {}.", holds));
             tell_operators(most->second.front()->statement);
             advise_limiting(user, most->second);
-        } else if (facts_.load && facts_.load->is_slow && slow_[slow_.size() / 2]->held_ms < kWorthStoppingMs) {
+        } else if (facts_.load && facts_.load->is_slow &&
+                   (facts_.load->blames_transaction || slow_[slow_.size() / 2]->held_ms < kWorthStoppingMs)) {
             explain_load(); // the runs end by themselves, and stopped sessions would send the statement again
         } else {
             result_.cause = WaitCause::slow_statements;

@@ -57,12 +57,16 @@ struct ServerProcess {
     std::vector<int32_t> blockers = {}; // see pg_blocking_pids(); 0 is a prepared transaction
     std::string lock_type = {};         // of the awaited lock, as in pg_locks, like `lock_mode`
     std::string lock_mode = {};
-    std::string command = {};    // such as ALTER TABLE, if such a statement waits; never other text of the statement
-    int64_t blocked_ms = 0;      // for how long every answer has shown blockers or `awaits_standby`
-    int64_t head_ms = -1;        // likewise, that the process blocks others and has no blocker; -1 = not now
-    bool awaits_standby = false; // a commit waits for a synchronous standby
-    std::string statement = {};  // the latest of a lasting transaction, without constants; only operators may see it
+    std::string command = {};      // such as ALTER TABLE, if such a statement waits; never other text of the statement
+    int64_t blocked_ms = 0;        // for how long every answer has shown blockers or `awaits_standby`
+    int64_t head_ms = -1;          // likewise, that the process blocks others and has no blocker; -1 = not now
+    bool awaits_standby = false;   // a commit waits for a synchronous standby
+    std::string statement = {};    // the latest of a lasting transaction, without constants; only operators may see it
     uint32_t prepared_blocker = 0; // the XID of a prepared transaction that has locked the awaited object
+    // Which rows VACUUM must keep, if they have died since the transaction began. A snapshot on the primary keeps only
+    // those of its own database. One on a standby keeps all with hot_standby_feedback, and otherwise none.
+    enum class DeadRows : uint8_t { none, of_database, all };
+    DeadRows keeps = DeadRows::none;
 };
 
 // A row of pg_prepared_xacts.
@@ -81,6 +85,7 @@ struct ServerActivity {
     bool is_silent = false;   // the question or the health check has got no answer
     int64_t age_ms = 0;       // since the question
     int free_connections = 0;
+    bool is_standby = false;
     bool may_await_standbys = false; // synchronous_standby_names is set
     std::map<int32_t, ServerProcess> processes = {};
     std::map<uint32_t, PreparedTransaction> prepared = {}; // by XID
@@ -143,6 +148,7 @@ struct LoadFinding {
     std::string statement = {};
     std::string advice = {}; // empty if more connections are the remedy
     bool is_slow = false;
+    bool blames_transaction = false; // an old transaction is the likely cause, and the statement its victim
 };
 
 struct QueueFacts {

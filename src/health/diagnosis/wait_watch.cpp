@@ -328,6 +328,13 @@ void WaitWatch::ask_servers() {
             nodes.insert(held.node);
         }
     }
+    // A transaction on any standby can slow the primary's statements down, even if no session uses that standby.
+    for (int node = 0; (has_queue || trends_.has_changed_load()) && node < shared_.node_count(); node++) {
+        if (const NodeReport report = read_node_report(shared_, node);
+            report.is_up() && report.seen.silent_since_monotonic_us == 0) {
+            nodes.insert(node);
+        }
+    }
     const auto period = has_queue ? 0ms : kSlowStatementPeriod;
     // A node that a reload has added may not be in this process's configuration yet.
     std::erase_if(nodes, [this](int node) { return node < 0 || node >= std::ssize(config_.backends); });
@@ -339,6 +346,7 @@ void WaitWatch::ask_servers() {
         query.activity.id = backend.id;
         query.activity.host = backend.hostname;
         query.activity.port = backend.port;
+        query.activity.is_standby = node != shared_.primary_node();
         if (NodeLogins logins; shared_.read_logins(node, logins) && !config_.cluster_admin_user.empty() &&
                                logins.of(LoginPurpose::operations).state == LoginVerdict::accepted) {
             // A superuser gets into a full server.

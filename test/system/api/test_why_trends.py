@@ -10,7 +10,7 @@ import pytest
 
 from support.credentials import SECRET, bearer, token
 from support.incident import SLOW
-from support.postgres import USERS
+from support.postgres import USERS, PostgresCluster
 from support.raw_client import RawClient
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -116,6 +116,26 @@ def test_a_statement_that_became_slow_is_named_with_both_times(incident, size, n
     assert "EXPLAIN" in cause["advice"] and not cause["command"]
     owner.rows("UPDATE knob SET s = 0")
     incident.await_relief([])
+
+
+def test_a_transaction_on_a_standby_is_named_first_when_a_queue_slows_down(incident):
+    incident.own_cluster(PostgresCluster(incident.session, standbys=1))
+    incident.cluster.primary.query("GRANT CREATE ON SCHEMA public TO app")
+    owner = start(incident, backend_weight1=0)
+    incident.cluster.await_replay()
+    standby = incident.cluster.standbys[0]
+    (without_snapshot,) = incident.clients(1, standby, application_name="harmless")
+    without_snapshot.rows("BEGIN")
+    (report,) = incident.clients(1, standby, application_name="report")
+    report.rows("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE orders")
+    repeat(incident, 3, FIND, application_name="worker")
+    await_calls(incident, 200)
+    owner.rows("UPDATE knob SET s = 0.2")  # slows the statement as dead rows do, but on any machine alike
+    (cause,) = await_condition(incident.causes, 60)
+    assert re.match(rf"Server process \d+ \(app, report\) on node 1 \(.*, port {standby.port}\) has kept VACUUM", cause["sentence"])
+    assert "(worker) takes" in cause["sentence"] and "End that transaction" in cause["advice"] and not cause["command"]
+    report.rows("COMMIT")
+    await_condition(lambda: incident.causes()[0]["sentence"].startswith("A statement of"), 30)
 
 
 @pytest.mark.parametrize(

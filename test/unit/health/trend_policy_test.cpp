@@ -105,8 +105,33 @@ TEST(an_old_transaction_is_named_beside_a_slowdown_even_if_it_waits_for_a_lock) 
     waiter.state = "active";
     waiter.blockers = {8};
     waiter.state_ms = waiter.transaction_ms = 600000;
+    waiter.keeps = ServerProcess::DeadRows::all;
     const std::string said = said_after({{60, 50}, {5, 10, 400}}, {}, {.servers = {{0, &server}}});
-    assert_true(said.find("process 7 (app) has had a transaction open") != std::string::npos);
+    assert_true(said.starts_with("Server process 7 (app) on node 0"));
+}
+
+TEST(only_a_transaction_that_keeps_the_dead_rows_is_blamed) {
+    using enum ServerProcess::DeadRows;
+    const auto said_beside = [](const ServerActivity &server) {
+        return said_after({{60, 50}, {30, 10, 400}}, {}, {.servers = {{0, &server}}});
+    };
+    const auto is_blamed = [&](ServerProcess::DeadRows keeps, int64_t age_ms, const char *state, bool is_standby) {
+        const ServerProcess process{.user = "app",
+                                    .database = "other",
+                                    .state = state,
+                                    .state_ms = age_ms,
+                                    .transaction_ms = age_ms,
+                                    .keeps = keeps};
+        return said_beside({.is_standby = is_standby, .processes = {{7, process}}}).starts_with("Server process 7");
+    };
+    assert_true(is_blamed(all, 35000, "idle in transaction", false));
+    assert_true(is_blamed(all, 35000, "active", true));
+    assert_false(is_blamed(all, 35000, "active", false));
+    assert_false(is_blamed(all, 15000, "idle in transaction", false));
+    assert_false(is_blamed(none, 35000, "idle in transaction", true));
+    assert_false(is_blamed(of_database, 35000, "idle in transaction", false));
+    assert_true(
+        said_beside({.prepared = {{700, {"xa-1", "app", "shop", 35000}}}}).starts_with("Prepared transaction 'xa-1'"));
 }
 
 TEST(running_statements_are_named_sooner_if_they_are_usually_fast) {
