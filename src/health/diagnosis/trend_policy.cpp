@@ -1,6 +1,7 @@
 #include "health/diagnosis/trend_policy.h"
 
 #include "common/text.h"
+#include "health/diagnosis/lock_policy.h"
 #include "health/diagnosis/problem_policy.h"
 #include "health/diagnosis/wait_text.h"
 
@@ -19,6 +20,9 @@ using ChangeKind = StatementChange::Kind;
 
 constexpr size_t kMostErrorFindings = 3;
 constexpr int64_t kErrorsLastSeconds = 20;
+// Each deadlock stalls several sessions for deadlock_timeout. So their number counts, and not their share of the calls.
+constexpr std::string_view kDeadlock = "40P01";
+constexpr double kManyDeadlocks = 5; // Rise::recent_errors of all statements of a pool
 
 constexpr double kSlowerFactor = 5;
 constexpr double kBusierFactor = 3;
@@ -55,8 +59,9 @@ struct ErrorRise {
     const Trend *trend = nullptr;
     std::string_view sqlstate = {};
     Rise rise = {};
-    int64_t quiet = 0;   // seconds since the last error
-    size_t subjects = 0; // of the pool, that fail alike
+    int64_t quiet = 0;        // seconds since the last error
+    size_t subjects = 0;      // of the pool, that fail alike
+    double recent_errors = 0; // of all these subjects
 };
 
 // 25P02 follows from another error. problem_policy.h and wait_policy.h name the logins that a limit or a server
@@ -87,7 +92,8 @@ bool is_unusual_share(const Rise &rise, std::string_view code, const TrendName &
     }
     const bool is_conflict = code == "40001"; // grows with each burst, and applications retry
     return share >= 0.9 || (share >= 0.25 && !rise.has_past() && !is_conflict) ||
-           (share >= (is_conflict ? 0.25 : 0.05) && share >= 4 * usual);
+           (share >= (is_conflict ? 0.25 : 0.05) && share >= 4 * usual) ||
+           (share >= 0.01 && share >= kLargeFactor * usual && !is_conflict);
 }
 
 // A person who mistypes causes a few errors. A restart of a server causes many, but only for a moment.
@@ -107,20 +113,25 @@ std::vector<ErrorRise> find_error_rises(const Trends &trends, int64_t now, bool 
             if (code.empty() || now - kind.last >= kErrorsLastSeconds || is_named_elsewhere(code, are_logins)) {
                 continue;
             }
-            const Rise rise = trend.error_share(i);
+            const Rise rise = code == kDeadlock ? trend.unbroken_errors(i, kErrorsLastSeconds) : trend.error_share(i);
             const bool has_recovered = kind.runs_after * rise.amount / rise.runs >= 5; // so many errors were due
-            if (!has_recovered && has_enough_errors(rise, code) && is_unusual_share(rise, code, trend.name)) {
+            if (code == kDeadlock ||
+                (!has_recovered && has_enough_errors(rise, code) && is_unusual_share(rise, code, trend.name))) {
                 ErrorRise &group = groups[{trend.name.database.view(), trend.name.user.view(), code}];
-                group = rise.amount > group.rise.amount ? ErrorRise{&trend, code, rise, now - kind.last, group.subjects}
-                                                        : group;
+                if (rise.amount > group.rise.amount) {
+                    group = {&trend, code, rise, now - kind.last, group.subjects, group.recent_errors};
+                }
                 group.subjects++;
+                group.recent_errors += rise.recent_errors;
             }
         }
     }
     std::vector<ErrorRise> found;
     found.reserve(groups.size());
     for (const auto &[key, group] : groups) {
-        found.push_back(group);
+        if (group.trend != nullptr && (group.sqlstate != kDeadlock || group.recent_errors >= kManyDeadlocks)) {
+            found.push_back(group);
+        }
     }
     // What has worked before comes first.
     std::ranges::stable_sort(found, std::greater(), [](const ErrorRise &one) {
@@ -202,40 +213,82 @@ bool are_most_slower(const StatementChange &worst, std::span<const StatementChan
     return alike >= 3 && 3 * alike >= 2 * std::ssize(all);
 }
 
-// Adds what the servers show beside a slowdown: waits for standbys or locks, work that began with it, or an older
-// transaction, which keeps dead rows from being removed.
-void add_circumstance(LoadFinding &finding, const StatementChange &change, const PresentFacts &present) {
+// A transaction or statement at a server, other than the slow statement.
+struct OtherWork {
+    std::string name = {}; // with its node; empty = there is none
+    int64_t age_ms = 0;
+    bool competes = false; // it may rather be taking the primary's processors and disks
+};
+
+struct Circumstances {
+    uint64_t blocked = 0; // sessions of the statement's database that wait for locks
+    uint64_t commits = 0; // that wait for a synchronous standby
+    OtherWork companion;  // has run since about the time of the change
+    OtherWork oldest;     // keeps dead rows
+};
+
+std::string on_node(const ServerActivity &server) {
+    return fmt::format(" on node {} ({}, port {})", server.id, server.host, server.port);
+}
+
+Circumstances find_circumstances(const StatementChange &change, const PresentFacts &present) {
+    const std::string_view client_database = change.trend->name.database.view();
+    std::string_view database = client_database; // at the server
     std::map<std::pair<int, int32_t>, const HeldConnection *> own;
     for (const HeldConnection &held : present.connections) {
         own[{held.node, held.pid}] = &held;
+        database = held.client_database == client_database ? held.database : database;
     }
-    uint64_t blocked = 0;
-    uint64_t commits = 0;
-    std::string companion;
-    std::string oldest;
-    int64_t oldest_ms = std::max(change.seconds * 1000, kLongRunMs);
+    // Anything shorter may be a run of the statement itself.
+    const auto shortest_ms = static_cast<int64_t>(3 * (change.time.level + kStuckMs));
+    Circumstances found{.companion = {}, .oldest = {.age_ms = shortest_ms}};
     for (const auto &[node, server] : present.servers) {
+        for (const auto &[xid, prepared] : server->prepared) {
+            if (prepared.age_ms > found.oldest.age_ms) {
+                found.oldest = {name_of_prepared(xid, prepared) + on_node(*server), prepared.age_ms};
+            }
+        }
         for (const auto &[pid, process] : server->processes) {
+            using enum ServerProcess::DeadRows;
             const HeldConnection *held = own[{node, pid}];
             const std::string name =
-                held != nullptr && held->session != 0
-                    ? name_of_session(*held)
-                    : fmt::format("server process {}{}", pid, in_brackets({process.user, process.application}));
+                (held != nullptr && held->session != 0
+                     ? name_of_session(*held)
+                     : fmt::format("server process {}{}", pid, in_brackets({process.user, process.application}))) +
+                on_node(*server);
             if (process.awaits_standby) {
-                commits += held != nullptr ? 1 : 0;
-            } else if (!process.blockers.empty() && held != nullptr) {
-                blocked += held->client_database == change.trend->name.database.view() ? 1 : 0;
-            } else if (process.state == "active" && process.blockers.empty() && !process.database.empty() &&
-                       process.transaction_ms >= 0 &&
-                       static_cast<double>(process.state_ms) >= 3 * (change.time.level + kStuckMs) &&
-                       std::abs(process.state_ms / 1000 - change.seconds) <= kLastingSeconds && companion.empty()) {
-                companion = name;
-            } else if (!process.user.empty() && !process.database.empty() && process.transaction_ms > oldest_ms) {
-                oldest = name;
-                oldest_ms = process.transaction_ms;
+                found.commits += held != nullptr ? 1 : 0;
+                continue;
+            }
+            if (!process.blockers.empty() && held != nullptr) {
+                found.blocked += held->client_database == client_database ? 1 : 0;
+                continue;
+            }
+            const bool is_companion = process.state == "active" && process.blockers.empty() &&
+                                      !process.database.empty() && process.transaction_ms >= 0 &&
+                                      process.state_ms >= shortest_ms &&
+                                      std::abs(process.state_ms / 1000 - change.seconds) <= kLastingSeconds;
+            if (is_companion && found.companion.name.empty()) {
+                found.companion = {name};
+            }
+            // Without pg_monitor, only the age of pgbalancer's own transactions is known.
+            const int64_t age_ms = std::max(process.transaction_ms, held != nullptr ? held->block_ms : 0);
+            if ((process.keeps == all || (process.keeps == of_database && process.database == database)) &&
+                !process.user.empty() && !lower_case(process.statement).starts_with("vacuum") &&
+                age_ms > found.oldest.age_ms) {
+                found.oldest = {name, age_ms, is_companion && !server->is_standby};
             }
         }
     }
+    return found;
+}
+
+// Adds what the servers show beside a slowdown: waits for standbys or locks, an older transaction, which keeps dead
+// rows from being removed, or work that began with the slowdown. `may_be_bloat` says that dead rows would explain it.
+void add_circumstance(LoadFinding &finding, const StatementChange &change, const PresentFacts &present,
+                      bool may_be_bloat) {
+    const auto [blocked, commits, companion, oldest] = find_circumstances(change, present);
+    const bool came_first = !oldest.name.empty() && oldest.age_ms / 1000 + kShortestPastSeconds >= change.seconds;
     if (!change.trend->name.is_query && commits > 0 && 2 * static_cast<double>(commits) >= change.load) {
         finding.clause +=
             fmt::format(", and {} for a synchronous standby", counted(commits, "commit waits", "commits wait"));
@@ -244,13 +297,22 @@ void add_circumstance(LoadFinding &finding, const StatementChange &change, const
         finding.clause += fmt::format(", and {} for locks", counted(blocked, "session waits", "sessions wait"));
         finding.advice = "Shorten the transactions that lock the same rows or tables; \"bctl sessions\" shows them. "
                          "More connections would not help.";
-    } else if (!companion.empty()) {
-        finding.clause += fmt::format(", when {} began other work that still runs", companion);
+    } else if (came_first && may_be_bloat && !oldest.competes) {
+        finding.blames_transaction = true;
+        finding.clause = fmt::format("{} has kept VACUUM from removing dead rows for {}, and {}", oldest.name,
+                                     span_text(oldest.age_ms), finding.clause);
+        finding.advice = "Dead rows slow down tables that change often, such as queues. End that transaction, unless "
+                         "it is a backup or a migration, and VACUUM the statement's tables. A standby keeps the "
+                         "primary's dead rows through hot_standby_feedback. If the statement stays slow, check its "
+                         "plan with EXPLAIN.";
+    } else if (!companion.name.empty()) {
+        finding.clause += fmt::format(", when {} began other work that still runs", companion.name);
         finding.advice =
             "That work may slow the server down; consider a quieter time or a standby for it. " + finding.advice;
-    } else if (!oldest.empty() && change.is_slower) {
-        finding.clause += fmt::format(", while {} has had a transaction open for {}", oldest, span_text(oldest_ms));
-        finding.advice += " An old transaction keeps VACUUM from removing dead rows.";
+    } else if (!oldest.name.empty() && oldest.age_ms >= (came_first ? kLongRunMs : kLoneLongRunMs)) {
+        finding.clause += fmt::format(", while {} has kept VACUUM from removing dead rows for {}", oldest.name,
+                                      span_text(oldest.age_ms));
+        finding.advice += " Dead rows slow down tables that change often.";
     }
 }
 
@@ -267,6 +329,8 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
                             "ANALYZE or VACUUM. "
                             "Check the last deployment or migration. More connections would add load to the server.",
                         .is_slow = change.is_slower || change.time.level >= kSlowRunMs};
+    const bool is_commit =
+        lower_case(finding.statement).starts_with("commit") || lower_case(finding.statement).starts_with("end");
     if (change.kind == ChangeKind::busier) {
         finding.clause = fmt::format("a statement of {} runs {} times a second instead of {} since {}, and {}", owner,
                                      rate, figure_text(change.rate.usual), since, takes);
@@ -285,7 +349,7 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
             "If the statements share a table, check its indexes. More connections would add load to the server.";
     } else {
         finding.clause = fmt::format("a statement of {} {} since {}", owner, takes, since);
-        if (lower_case(finding.statement).starts_with("commit") || lower_case(finding.statement).starts_with("end")) {
+        if (is_commit) {
             const bool has_standby =
                 std::ranges::any_of(present.servers, [](const auto &one) { return one.second->may_await_standbys; });
             finding.clause +=
@@ -295,7 +359,7 @@ LoadFinding describe_load(const StatementChange &change, std::span<const Stateme
         }
     }
     if (finding.is_slow) {
-        add_circumstance(finding, change, present);
+        add_circumstance(finding, change, present, change.kind == ChangeKind::slower && !is_commit);
     }
     return finding;
 }
@@ -336,7 +400,7 @@ double usual_run_ms(const Trend &trend, int64_t now) {
 
 std::vector<WaitExplanation> explain_failing_statements(const Trends &statements, int64_t now) {
     std::vector<WaitExplanation> found;
-    for (const auto &[trend, code, rise, quiet, subjects] : find_error_rises(statements, now, false)) {
+    for (const auto &[trend, code, rise, quiet, subjects, recent_errors] : find_error_rises(statements, now, false)) {
         const int64_t lasted_ms = (now - rise.since) * 1000;
         const ErrorOrigin origin =
             trend->name.last_error.sqlstate.view() == code ? trend->name.last_error : ErrorOrigin();
@@ -382,7 +446,7 @@ std::vector<WaitExplanation> explain_logins(const Trends &users, int64_t now) {
             found.push_back(writer.finish(lasted_ms, {}, trend.name.user.view()));
         }
     }
-    for (const auto &[trend, code, rise, quiet, subjects] : find_error_rises(users, now, true)) {
+    for (const auto &[trend, code, rise, quiet, subjects, recent_errors] : find_error_rises(users, now, true)) {
         const int64_t lasted_ms = (now - rise.since) * 1000;
         ExplanationWriter writer(WaitCause::failed_logins);
         writer.say(fmt::format("Logins of one user fail with {} since {}.", error_text(code), span_text(lasted_ms)),
@@ -539,6 +603,8 @@ std::optional<WaitExplanation> explain_long_statements(const PresentFacts &prese
     // No command stops what may be a migration, a backup, or a commit that waits unseen for a standby.
     if (is_silent) {
         writer.advise("Check that server, its load and the network.");
+    } else if (server == nullptr || may_be_victim(longest, *server)) {
+        writer.advise(fmt::format("{} If they do not, check the plan with EXPLAIN.", kLookForLocks));
     } else if (most.size() >= kManyLongRuns && longest.is_query && !lower_case(longest.statement).starts_with("copy")) {
         writer.advise_on_sessions(
             "Check the query's plan with EXPLAIN. query_timeout limits statements. Cancel these queries only if they "

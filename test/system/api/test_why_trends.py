@@ -10,7 +10,7 @@ import pytest
 
 from support.credentials import SECRET, bearer, token
 from support.incident import SLOW
-from support.postgres import USERS
+from support.postgres import USERS, PostgresCluster
 from support.raw_client import RawClient
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -71,6 +71,26 @@ def test_one_failing_statement_is_named_among_reads_until_it_works(incident, val
     incident.await_relief([])
 
 
+def test_deadlocks_are_named_although_most_calls_succeed(incident):
+    start(incident).rows("INSERT INTO orders VALUES (1), (2)")
+    first, second = clients = incident.clients(2, user="postgres")
+    # Each round has statements of its own, so that none of them fails often.
+    for number in range(6):
+        lock = f"SELECT id AS round{number} FROM orders WHERE id = %d FOR UPDATE"
+        for _ in range(30):
+            first.rows(lock % 1)
+        for client, row in (first, 1), (second, 2):
+            client.rows("BEGIN; SET LOCAL deadlock_timeout = '20ms'")
+            client.rows(lock % row)
+        incident.send([first], lock % 2)
+        incident.send([second], lock % 1)
+        assert [one.fields["C"] for client in clients for one in client.receive_ready() if one.kind == b"E"] == ["40P01"]
+        for client in clients:
+            client.rows("ROLLBACK")
+    cause = incident.await_cause("failing_statements", "40P01 (deadlock)")
+    assert "FROM orders WHERE id = ? FOR UPDATE" in cause["sentence"] and "same order" in cause["advice"]
+
+
 def test_a_missing_partition_is_told_from_a_check_with_the_same_sqlstate(incident):
     start(incident).rows("CREATE TABLE events (day int) PARTITION BY RANGE (day)")
     repeat(incident, 1, "INSERT INTO events VALUES (1)")
@@ -96,6 +116,26 @@ def test_a_statement_that_became_slow_is_named_with_both_times(incident, size, n
     assert "EXPLAIN" in cause["advice"] and not cause["command"]
     owner.rows("UPDATE knob SET s = 0")
     incident.await_relief([])
+
+
+def test_a_transaction_on_a_standby_is_named_first_when_a_queue_slows_down(incident):
+    incident.own_cluster(PostgresCluster(incident.session, standbys=1))
+    incident.cluster.primary.query("GRANT CREATE ON SCHEMA public TO app")
+    owner = start(incident, backend_weight1=0)
+    incident.cluster.await_replay()
+    standby = incident.cluster.standbys[0]
+    (without_snapshot,) = incident.clients(1, standby, application_name="harmless")
+    without_snapshot.rows("BEGIN")
+    (report,) = incident.clients(1, standby, application_name="report")
+    report.rows("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE orders")
+    repeat(incident, 3, FIND, application_name="worker")
+    await_calls(incident, 200)
+    owner.rows("UPDATE knob SET s = 0.2")  # slows the statement as dead rows do, but on any machine alike
+    (cause,) = await_condition(incident.causes, 60)
+    assert re.match(rf"Server process \d+ \(app, report\) on node 1 \(.*, port {standby.port}\) has kept VACUUM", cause["sentence"])
+    assert "(worker) takes" in cause["sentence"] and "End that transaction" in cause["advice"] and not cause["command"]
+    report.rows("COMMIT")
+    await_condition(lambda: incident.causes()[0]["sentence"].startswith("A statement of"), 30)
 
 
 @pytest.mark.parametrize(
