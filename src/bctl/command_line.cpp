@@ -1,9 +1,11 @@
 #include "bctl/command_line.h"
 
 #include "common/options.h"
+#include "common/spelling.h"
 #include "common/text.h"
 
 #include <algorithm>
+#include <fmt/format.h>
 
 namespace pgbalancer::bctl {
 
@@ -179,6 +181,41 @@ bool is_help_topic(std::span<const std::string> words) {
     return std::ranges::any_of(all_commands(), [words](const Command &command) { return begins_with(command, words); });
 }
 
+// Words that are no typing errors, and the commands that users mean by them.
+constexpr std::pair<std::string_view, std::string_view> kOtherWords[] = {
+    {"pools", "pool list"},  {"servers", "nodes"},        {"backends", "nodes"},
+    {"clients", "sessions"}, {"kill", "sessions end"},    {"failover", "switchover"},
+    {"list", "nodes list"},  {"reinit", "nodes recover"}, {"shutdown", "stop"},
+};
+
+std::string_view first_word(const Command &command) { return command.group.empty() ? command.name : command.group; }
+
+// Returns the second words of the commands in `group`.
+std::vector<std::string_view> names_in(std::string_view group) {
+    std::vector<std::string_view> names;
+    for (const Command &command : all_commands()) {
+        if (!group.empty() && command.group == group) {
+            names.push_back(command.name);
+        }
+    }
+    return names;
+}
+
+Failure unknown_command(std::span<const std::string> words, Tool tool) {
+    const std::string unknown =
+        fmt::format("unknown command \"{}{}\"", words[0], words.size() > 1 ? " " + words[1] : "");
+    if (lists_option("init check import passwd hba-test start", words[0])) {
+        return usage_failure("{}{}", unknown,
+                             did_you_mean(words[0] == "start" ? "pgbalancer" : "pgbalancer " + words[0]));
+    }
+    if (const std::string meant = nearest_command(words); !meant.empty()) {
+        return usage_failure("{}{}", unknown, did_you_mean(fmt::format("{} {}", tool_name(tool), meant)));
+    }
+    const std::vector<std::string_view> names = names_in(words[0]);
+    return names.empty() ? usage_failure("{}", unknown)
+                         : usage_failure("{}; after \"{}\", use one of: {}", unknown, words[0], fmt::join(names, ", "));
+}
+
 // Returns the end of `pgbalancer ctl help`.
 std::string direct_commands_help() {
     constexpr size_t kNamesPerLine = 12;
@@ -198,6 +235,32 @@ Their exit codes: 0 success, 1 refused or failed, 2 invalid request, 3 pgbalance
 
 } // namespace
 
+std::string nearest_command(std::span<const std::string> words) {
+    std::vector<std::string_view> first_words;
+    std::vector<std::string_view> second_words;
+    for (const Command &command : all_commands()) {
+        first_words.push_back(first_word(command));
+        second_words.push_back(command.name);
+    }
+    const std::string_view first = nearest_word(words[0], first_words);
+    if (const std::string_view second = words.size() > 1 ? nearest_word(words[1], names_in(first)) : "";
+        !second.empty()) {
+        return fmt::format("{} {}", first, second);
+    }
+    for (const auto &[word, meant] : kOtherWords) {
+        if (word == words[0]) {
+            return std::string(meant);
+        }
+    }
+    if (!first.empty()) {
+        const bool has_wrong_second = first == words[0] && words.size() > 1 && !names_in(first).empty();
+        return std::string(has_wrong_second ? "" : first);
+    }
+    // The group may be missing, as in "bctl members".
+    const auto found = std::ranges::find(all_commands(), nearest_word(words[0], second_words), &Command::name);
+    return found == all_commands().end() ? "" : full_name(*found);
+}
+
 CommandResult<CommandLine> parse_command_line(std::span<const char *const> arguments, Tool tool) {
     CommandLine line;
     line.tool = tool;
@@ -215,12 +278,14 @@ CommandResult<CommandLine> parse_command_line(std::span<const char *const> argum
             !words.empty() && !is_help_topic({words.data(), 1}) && take_command(rest) != nullptr) {
             words.insert(words.begin(), "nodes"); // as in "help recover"
         }
+        if (!words.empty() && !is_help_topic({words.data(), 1}) && word_after_h(arguments) == words[0]) {
+            return usage_failure("-h shows the help; for a host, use \"bctl -H {}\"", words[0]);
+        }
         // Drop the command's arguments from the help topic, as in "nodes weight 2 --help".
         while (!asks_help && !is_help_topic(words)) {
             words.pop_back();
         }
-        return is_help_topic(words) ? CommandResult<CommandLine>(line)
-                                    : usage_failure("unknown command \"{}\"", words[0]);
+        return is_help_topic(words) ? CommandResult<CommandLine>(line) : unknown_command(words, tool);
     }
     if (words.empty()) {
         return usage_failure("no command given");
@@ -228,7 +293,7 @@ CommandResult<CommandLine> parse_command_line(std::span<const char *const> argum
     line.command = take_command(words);
     line.is_one_word = words.size() + 1 == parsed->operands.size();
     if (line.command == nullptr) {
-        return usage_failure("unknown command \"{}{}\"", words[0], words.size() > 1 ? " " + words[1] : "");
+        return unknown_command(words, tool);
     }
     const size_t count = words.size() + (line.all && lists_option(line.command->options, "all") ? 1 : 0);
     if (count < line.command->min_arguments || count > line.command->max_arguments) {
@@ -239,7 +304,7 @@ CommandResult<CommandLine> parse_command_line(std::span<const char *const> argum
     }
     for (const OptionHelp &option : kCommandOptions) {
         if (std::ranges::count(parsed->given, option.name) > 0 && !lists_option(line.command->options, option.name)) {
-            return usage_failure("one of the given options is not valid for \"{}\"", full_name(*line.command));
+            return usage_failure("option --{} is not valid for \"{}\"", option.name, full_name(*line.command));
         }
     }
     return line;

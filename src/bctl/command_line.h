@@ -104,6 +104,9 @@ struct CommandLine {
 // `arguments` begins with the program's name, as argv does. A group alone means its first command.
 CommandResult<CommandLine> parse_command_line(std::span<const char *const> arguments, Tool tool = Tool::bctl);
 
+// Returns the command that `words` name or probably mean, such as "pool list" for "pools", or "". Needs a word.
+std::string nearest_command(std::span<const std::string> words);
+
 // A parameter with its new value, or without one if it returns to the value in the configuration file.
 struct NamedValue {
     std::string name;

@@ -5,6 +5,7 @@
 #include "bctl/settings.h"
 #include "common/options.h"
 #include "common/password_prompt.h"
+#include "common/spelling.h"
 #include "common/text.h"
 #include "common/text_table.h"
 #include "config.h"
@@ -409,8 +410,10 @@ ExitCode get_parameter(Session &session, const CommandLine &line) {
     if (!response) {
         return session.fail(response.error());
     }
+    std::vector<std::string_view> names;
     for (const Json &parameter : response->member("parameters").elements()) {
-        if (equals_ignoring_case(parameter.member("name").string().value_or(""), line.arguments[0])) {
+        names.push_back(parameter.member("name").string().value_or(""));
+        if (equals_ignoring_case(names.back(), line.arguments[0])) {
             // Except as JSON, standard output has only the value, even if it is empty, so that scripts can use it.
             const Json value = parameter.member("value");
             const std::string text = value.string() ? terminal_safe(*value.string()) : value.dump(JsonStyle::spaced);
@@ -427,7 +430,8 @@ ExitCode get_parameter(Session &session, const CommandLine &line) {
             return session.print((session.prints_json() ? parameter.dump(JsonStyle::indented) : text) + "\n");
         }
     }
-    return session.fail({ExitCode::not_found, fmt::format("there is no parameter \"{}\"", line.arguments[0])});
+    const std::string hint = did_you_mean(terminal_safe(nearest_word(line.arguments[0], names)));
+    return session.fail({ExitCode::not_found, fmt::format("there is no parameter \"{}\"{}", line.arguments[0], hint)});
 }
 
 // Changes all of the parameters, or none.

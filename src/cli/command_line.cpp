@@ -1,6 +1,8 @@
 #include "cli/command_line.h"
 
+#include "bctl/command_line.h"
 #include "common/options.h"
+#include "common/spelling.h"
 #include "common/text.h"
 #include "main/upgrade.h"
 
@@ -78,6 +80,38 @@ const CommandName *find_command(std::string_view word) {
     return found == std::end(kCommandNames) ? nullptr : found;
 }
 
+// Words that other services have as commands, and what to run instead.
+constexpr std::pair<std::string_view, const char *> kMissingCommands[] = {
+    {"start", "to start pgbalancer, run it without a command, or run \"systemctl start pgbalancer\""},
+    {"restart", "\"pgbalancer upgrade --renew\" restarts pgbalancer and keeps its clients, and \"bctl nodes restart\" "
+                "restarts a server"},
+    {"help", "use \"pgbalancer --help\""},
+    {"version", "use \"pgbalancer --version\""},
+};
+
+Error unknown_command(std::span<const std::string> words) {
+    const std::string unknown = fmt::format("unknown command \"{}\"", words[0]);
+    std::vector<std::string_view> names;
+    for (const CommandName &command : kCommandNames) {
+        names.push_back(command.name);
+    }
+    for (const auto &missing : kMissingCommands) {
+        names.push_back(missing.first);
+    }
+    const std::string_view own = nearest_word(words[0], names);
+    // A word that bctl knows is no typing error, even if it resembles one.
+    const std::string of_bctl = bctl::nearest_command(words);
+    if (!of_bctl.empty() && (own.empty() || (own != words[0] && of_bctl == words[0]))) {
+        return Error{unknown + did_you_mean("bctl " + of_bctl)};
+    }
+    for (const auto &[name, advice] : kMissingCommands) {
+        if (name == own) {
+            return make_error("{}; {}", unknown, advice);
+        }
+    }
+    return Error{unknown + did_you_mean(own.empty() ? "" : fmt::format("pgbalancer {}", own))};
+}
+
 // Returns the position of the first command that has its own arguments, or else the end. Skips the values of options.
 size_t find_command_with_arguments(std::span<const char *const> arguments) {
     for (size_t i = 1; i < arguments.size(); i++) {
@@ -136,6 +170,10 @@ Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
     if (!parsed) {
         return parsed.error();
     }
+    if (const std::string_view host = word_after_h(arguments.first(end));
+        line.command == Command::help && !host.empty() && find_command(host) == nullptr) {
+        return Error{"-h shows the help; only init takes a host, as in \"pgbalancer init -h HOST\""};
+    }
     if (line.command != Command::serve) { // an option such as --help was given
         return line;
     }
@@ -145,17 +183,15 @@ Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
         words.emplace_back(arguments[end]);
         line.arguments.assign(own_arguments.begin(), own_arguments.end());
     }
+    const CommandName *command = words.empty() ? nullptr : find_command(words[0]);
+    if (!words.empty() && command == nullptr) {
+        return unknown_command(words);
+    }
     if (words.size() > 1) {
         return make_error("only one command is allowed: \"{}\" or \"{}\"", words[0],
                           end < arguments.size() ? words.back() : words[1]);
     }
-    if (!words.empty()) {
-        const CommandName *command = find_command(words[0]);
-        if (command == nullptr) {
-            return make_error("unknown command \"{}\"", words[0]);
-        }
-        line.command = command->command;
-    }
+    line.command = command != nullptr ? command->command : Command::serve;
     const bool is_upgrade = line.command == Command::upgrade;
     const auto is_stop_option = [&](std::string_view name) {
         return lists_option(is_upgrade ? "mode" : "mode timeout", name);

@@ -1,5 +1,7 @@
 #include "common/options.h"
 
+#include "common/spelling.h"
+
 #include <algorithm>
 #include <getopt.h>
 
@@ -9,12 +11,34 @@ namespace {
 
 constexpr int kFirstLongOption = 256; // getopt_long returns a short option's letter, or this plus a long option's index
 
+// Returns true for a word such as -Upostgres.
+bool has_attached_value(const std::string &word, const OptionSpec &spec) {
+    return spec.value == OptionValue::required && word.size() > 2 && word.starts_with(std::string{'-', spec.letter});
+}
+
 bool spells_option(const std::string &word, const OptionSpec &spec) {
     const std::string name = std::string("--") + spec.name;
     if (word.starts_with(name + "=")) {
         return spec.value == OptionValue::required || spec.value == OptionValue::after_equals;
     }
-    return (word == name && spec.value != OptionValue::after_equals) || word == std::string{'-', spec.letter};
+    return (word == name && spec.value != OptionValue::after_equals) || word == std::string{'-', spec.letter} ||
+           has_attached_value(word, spec);
+}
+
+// Returns the end of the message about `word`, if that is a mistyped long option.
+std::string option_hint(std::string_view word, std::span<const OptionSpec> options) {
+    if (!word.starts_with("--")) {
+        return "";
+    }
+    std::vector<std::string_view> names;
+    for (const OptionSpec &spec : options) {
+        names.emplace_back(spec.name);
+    }
+    const std::string_view name = nearest_word(word.substr(0, word.find('=')).substr(2), names);
+    const auto meant = std::ranges::find(options, name, &OptionSpec::name);
+    return meant == options.end()
+               ? ""
+               : did_you_mean(fmt::format("--{}{}", name, meant->value == OptionValue::none ? "" : "=..."));
 }
 
 } // namespace
@@ -49,7 +73,8 @@ Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::
         }
         if (c == ':' || c == '?') {
             const char *word = argv[static_cast<size_t>(optind) - 1];
-            return c == ':' ? make_error("option {} needs a value", word) : make_error("unknown option {}", word);
+            return c == ':' ? make_error("option {} needs a value", word)
+                            : make_error("unknown option {}{}", word, option_hint(word, options));
         }
         const OptionSpec &spec = c >= kFirstLongOption ? options[static_cast<size_t>(c - kFirstLongOption)]
                                                        : *std::ranges::find(options, c, &OptionSpec::letter);
@@ -71,13 +96,15 @@ Status read_exact_options(std::span<const std::string> words, std::span<const Op
         const std::string &word = words[i];
         const auto spec = std::ranges::find_if(options, [&](const auto &one) { return spells_option(word, one); });
         if (spec == options.end()) {
-            if (Status accepted = on_other_word(word); !accepted) {
-                return accepted;
+            if (const Status accepted = on_other_word(word); !accepted) {
+                return Error{accepted.error().message + option_hint(word, options)};
             }
             continue;
         }
         std::string value;
-        if (const size_t equals = word.find('='); equals != std::string::npos) {
+        if (has_attached_value(word, *spec)) {
+            value = word.substr(2);
+        } else if (const size_t equals = word.find('='); equals != std::string::npos) {
             value = word.substr(equals + 1);
         } else if (spec->value != OptionValue::none && i + 1 < words.size()) {
             value = words[++i];
@@ -89,6 +116,12 @@ Status read_exact_options(std::span<const std::string> words, std::span<const Op
         }
     }
     return Ok{};
+}
+
+std::string_view word_after_h(std::span<const char *const> arguments) {
+    const auto found = std::ranges::adjacent_find(
+        arguments, [](std::string_view word, std::string_view next) { return word == "-h" && !next.starts_with('-'); });
+    return found == arguments.end() ? "" : found[1];
 }
 
 bool lists_option(std::string_view names, std::string_view name) {

@@ -1,6 +1,7 @@
 #include "config/parameters.h"
 
 #include "common/passwords.h"
+#include "common/spelling.h"
 #include "common/text.h"
 #include "config/config_loader.h"
 #include "config/foreign_parameters.h"
@@ -13,28 +14,6 @@
 #include <vector>
 
 namespace pgbalancer {
-
-size_t edit_distance(std::string_view a, std::string_view b) {
-    const auto same = [&](size_t i, size_t j) { return lower(a[i]) == lower(b[j]); };
-    // Three rows of the distance matrix: the one before the last is needed for swaps.
-    std::vector<size_t> before(b.size() + 1), last(b.size() + 1), row(b.size() + 1);
-    for (size_t j = 0; j <= b.size(); j++) {
-        row[j] = j;
-    }
-    for (size_t i = 1; i <= a.size(); i++) {
-        std::swap(before, last);
-        std::swap(last, row);
-        row[0] = i;
-        for (size_t j = 1; j <= b.size(); j++) {
-            const size_t replaced = last[j - 1] + (same(i - 1, j - 1) ? 0 : 1);
-            row[j] = std::min({last[j] + 1, row[j - 1] + 1, replaced});
-            if (i > 1 && j > 1 && same(i - 1, j - 2) && same(i - 2, j - 1)) {
-                row[j] = std::min(row[j], before[j - 2] + 1);
-            }
-        }
-    }
-    return row[b.size()];
-}
 
 namespace {
 
@@ -247,7 +226,7 @@ std::string unknown_parameter_message(std::string_view name) {
                                  highest_number(row->numbered()), row->name);
     }
     if (const std::string nearest = nearest_name(name); !nearest.empty()) {
-        return fmt::format("{}, did you mean \"{}\"?", unknown, nearest);
+        return fmt::format("{}{}", unknown, did_you_mean(nearest));
     }
     if (find_pgbouncer_key(name) != nullptr) {
         return unknown + " of pgbouncer: pgbalancer does not need this setting";

@@ -171,8 +171,4 @@ std::string default_text(const Parameter &parameter);
 bool parameter_equal(const Parameter &parameter, const ConstConfigPart &a, const ConstConfigPart &b);
 void copy_parameter(const Parameter &parameter, const ConstConfigPart &from, const ConfigPart &to);
 
-// Returns the number of insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`, ignoring
-// case (optimal string alignment). Takes |a| x |b| steps, so limit the length of untrusted input.
-size_t edit_distance(std::string_view a, std::string_view b);
-
 } // namespace pgbalancer

@@ -1,8 +1,11 @@
 #include "cli/setup/init_options.h"
 
 #include "common/options.h"
+#include "pgclient/conninfo.h"
 
 #include <algorithm>
+#include <utility>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -16,17 +19,65 @@ bool is_valid_role_name(const std::string &name) {
     });
 }
 
-// Treats a plain word as a server name, unlike psql, which takes it for a database name.
-std::string as_conninfo(const std::string &word) {
-    const bool is_conninfo = word.find('=') != std::string::npos || word.find("://") != std::string::npos;
-    return is_conninfo ? word : "postgresql://" + word;
+bool is_conninfo(const std::string &word) {
+    return word.find('=') != std::string::npos || word.find("://") != std::string::npos;
+}
+
+// Returns true if -h is followed by a host, as in psql. Otherwise -h asks for the help.
+bool names_host_with_h(std::span<const std::string> words) {
+    const auto h = std::ranges::find(words, "-h");
+    return h == words.end() || (h + 1 != words.end() && !h[1].starts_with('-') && !is_conninfo(h[1]));
+}
+
+// Returns the connection string for CONNECTION, which is `word`, and the `parts` that psql's options have given.
+Result<std::string> join_connection(std::string word, std::vector<ConninfoOption> parts) {
+    // psql takes a plain word for a database name. Without -h, init takes it for a server name.
+    if (!word.empty() && !is_conninfo(word)) {
+        if (std::ranges::count(parts, "host", &ConninfoOption::keyword) > 0) {
+            parts.insert(parts.begin(), {"dbname", std::exchange(word, {})});
+        } else {
+            word.insert(0, "postgresql://");
+        }
+    }
+    if (parts.empty()) {
+        return word;
+    }
+    const auto given = parse_conninfo(word);
+    if (!given) {
+        return Error{"the connection string is not valid"}; // the parser's message could show a password
+    }
+    parts.insert(parts.begin(), given->begin(), given->end()); // the last value of a keyword counts
+    return format_conninfo(parts);
 }
 
 } // namespace
 
 Result<InitOptions> parse_init(std::span<const std::string> words) {
     InitOptions options;
+    std::string connection;
+    const auto store_connection = [&](const std::string &word) -> Status {
+        if (!std::exchange(connection, word).empty()) {
+            return Error{
+                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2"};
+        }
+        return Ok{};
+    };
+    std::vector<ConninfoOption> parts;
+    const auto store_part = [&](std::string keyword) {
+        return [&, keyword](const std::string &value) -> Status {
+            if (keyword == "dbname" && is_conninfo(value)) {
+                return store_connection(value);
+            }
+            parts.push_back({keyword, value});
+            return Ok{};
+        };
+    };
+    const bool h_is_host = names_host_with_h(words);
     const OptionSpec specs[] = {
+        {"host", h_is_host ? 'h' : '\0', OptionValue::required, store_part("host")},
+        {"port", 'p', OptionValue::required, store_part("port")},
+        {"username", 'U', OptionValue::required, store_part("user")},
+        {"dbname", 'd', OptionValue::required, store_part("dbname")},
         {"directory", 0, OptionValue::required, store_value(options.directory)},
         {"role", 0, OptionValue::required, store_value(options.role)},
         {"listen", 0, OptionValue::required, store_value(options.listen)},
@@ -36,24 +87,25 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         {"yes", 0, OptionValue::none, store_constant(options.yes, true)},
         {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
         {"no-start", 0, OptionValue::none, store_constant(options.start, false)},
-        {"help", 'h', OptionValue::none, store_constant(options.help, true), true},
+        {"help", h_is_host ? '\0' : 'h', OptionValue::none, store_constant(options.help, true), true},
     };
     const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
-        if (word.starts_with('-')) {
-            return make_error("unknown option {}", word.substr(0, word.find('=')));
-        }
-        if (!options.conninfo.empty()) {
-            return Error{
-                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2"};
-        }
-        options.conninfo = as_conninfo(word);
-        return Ok{};
+        return word.starts_with('-') ? make_error("unknown option {}", word.substr(0, word.find('=')))
+                                     : store_connection(word);
     });
-    if (read && !options.help && !is_valid_role_name(options.role)) {
+    if (!read || options.help) {
+        return read ? Result<InitOptions>(options) : read.error();
+    }
+    if (!is_valid_role_name(options.role)) {
         return make_error("--role must consist of lower-case letters, digits and _; the maximum length is {}",
                           kMaxRoleLength);
     }
-    return read ? Result<InitOptions>(options) : read.error();
+    const auto conninfo = join_connection(connection, parts);
+    if (!conninfo) {
+        return conninfo.error();
+    }
+    options.conninfo = *conninfo;
+    return options;
 }
 
 } // namespace pgbalancer

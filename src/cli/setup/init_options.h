@@ -24,6 +24,8 @@ or a prompt.
 At a provider, give the provider's connection string with all host names. Its user need not be a superuser. That user's
 password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
 
+  -h HOST, -p PORT, -U USER, -d DATABASE
+                    as in psql; these replace CONNECTION, or override its parts
   --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
   --yes             turn automatic failover on without asking
   --synchronous     lose no acknowledged commit in a failover: commits wait for a standby (sets synchronous_mode = on)

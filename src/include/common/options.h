@@ -60,6 +60,9 @@ Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::
 Status read_exact_options(std::span<const std::string> words, std::span<const OptionSpec> options,
                           const OptionHandler &on_other_word);
 
+// Returns the word after -h, or "" if there is none or it is an option. Users of psql mean a host by that word.
+std::string_view word_after_h(std::span<const char *const> arguments);
+
 // Returns true if `name` is one of the `names`, which are separated by spaces.
 bool lists_option(std::string_view names, std::string_view name);
 

@@ -81,6 +81,20 @@ def test_init_finds_the_primary_from_a_standby_or_a_socket(installation, servers
     assert done.returncode == 0 and "backend_hostname0 = 'localhost'" in installation.conf.read_text(), done.stderr
 
 
+def test_init_takes_the_options_of_psql(installation, servers):
+    port = servers.primary.port
+    done = installation.init("--no-start", "--role=like_psql", "-h", HOST, "-p", str(port), "-U", "postgres")
+    assert done.returncode == 0 and re.search(f"Primary +{HOST}:{port}", done.stdout), done
+    for words in (
+        f"-h{HOST} -p{port} -Uapp shop",
+        f"--host={HOST} --port {port} --username=app --dbname=shop",
+        f"-d {servers.uri()}/shop -U app",
+        f"-U app -d shop -p {port} {HOST}",
+    ):
+        installation.conf.write_text(installation.by_hand)
+        assert 'password authentication failed for user "app"' in installation.init(*words.split()).stderr, words
+
+
 def test_a_server_on_this_machine_is_reached_by_its_socket(installation, servers):
     """Only if the socket admits password logins and standbys. A socket costs less than TCP."""
     for server in servers.servers:

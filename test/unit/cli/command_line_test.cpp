@@ -2,6 +2,7 @@
 #include "bctl/command_line.h"
 #include "cli/command_line.h"
 #include "cli/commands.h"
+#include "cli/setup/init_options.h"
 
 #include <vector>
 
@@ -142,6 +143,28 @@ TEST(ctl_cancels_the_running_operation_or_a_named_one) {
     assert_true(running && running->body.kind == RequestKind::cancel_operation && running->body.schedule == 0);
     assert_true(named && named->body.schedule == 7 && named->body.force);
     assert_false(parse_ctl({"cancel", "0"}) || parse_ctl({"cancel", "x"}) || parse_ctl({"cancel", "1", "2"}));
+}
+
+TEST(init_joins_the_options_of_psql_to_a_connection_string) {
+    const struct {
+        std::vector<std::string> words;
+        const char *conninfo;
+    } cases[] = {
+        {{"db1"}, "postgresql://db1"},
+        {{"-h", "db1,db2", "-p5433", "-U", "it's"}, "host='db1,db2' port='5433' user='it\\'s'"},
+        {{"shop", "-h", "db1"}, "dbname='shop' host='db1'"},
+        {{"-d", "user=a", "-U", "b"}, "user='a' user='b'"},
+        {{"-d", "user=a", "db1"}, "refused"},
+        {{"-U"}, "refused"},
+        {{"-h", "postgresql://db1"}, "help"},
+    };
+    for (const auto &c : cases) {
+        const auto options = parse_init(c.words);
+        const std::string found = !options ? "refused" : options->help ? "help" : options->conninfo;
+        if (found != c.conninfo) {
+            fail_msg("%s: %s", c.conninfo, found.c_str());
+        }
+    }
 }
 
 TEST(ctl_quotes_parameter_values) {

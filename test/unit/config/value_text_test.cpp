@@ -1,4 +1,5 @@
 // Durations, lists and edit distances as text.
+#include "common/spelling.h"
 #include "config/config.h"
 #include "config/parameters.h"
 #include "config/value_text.h"
