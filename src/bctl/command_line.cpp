@@ -3,6 +3,7 @@
 #include "common/options.h"
 #include "common/spelling.h"
 #include "common/text.h"
+#include "common/text_table.h"
 
 #include <algorithm>
 #include <fmt/format.h>
@@ -10,6 +11,21 @@
 namespace pgbalancer::bctl {
 
 namespace {
+
+// The commands that the short help explains. It only names the others.
+constexpr char kCommonCommands[] = R"(
+  health                 show whether all is well
+  why                    say why clients wait or fail, and which command helps
+  nodes                  list the servers
+  sessions               list the clients
+  top                    list the statements that took most time
+  forecast               show what would happen if the primary failed now
+  switchover [ID]        make a standby the primary
+  nodes drain ID         take a node out of service; "nodes attach" returns it
+  nodes recover ID       make a node a standby again; OVERWRITES its data
+  config set NAME VALUE  change a parameter
+  reload                 reload the configuration file
+)";
 
 constexpr char kOptionsHelp[] = R"(
 Connection options:
@@ -273,6 +289,7 @@ CommandResult<CommandLine> parse_command_line(std::span<const char *const> argum
     const bool asks_help = !words.empty() && words[0] == "help";
     if (line.help || line.version || asks_help || (words.empty() && tool == Tool::ctl)) {
         line.help = !line.version;
+        line.full_help = asks_help;
         words.erase(words.begin(), words.begin() + (asks_help ? 1 : 0));
         if (std::vector<std::string> rest = words;
             !words.empty() && !is_help_topic({words.data(), 1}) && take_command(rest) != nullptr) {
@@ -356,8 +373,26 @@ std::string help_text(std::span<const std::string> topic, Tool tool) {
                            text, tool_name(tool), kOptionsHelp, options_help, kCodesHelp,
                            tool == Tool::ctl ? direct_commands_help() : "");
     }
-    return fmt::format("{}{}{}\nRun \"{} --help\" for the options that apply to all commands.\n", text,
+    return fmt::format("{}{}{}\nRun \"{} help\" for the options that apply to all commands.\n", text,
                        options_help.empty() ? "" : "\nOptions:\n", options_help, tool_name(tool));
+}
+
+std::string short_help_text(Tool tool) {
+    constexpr size_t kScreenWidth = 80;
+    std::vector<std::string_view> others;
+    for (const Command &command : all_commands()) {
+        const std::string_view word = first_word(command);
+        if (std::string_view(kCommonCommands).find(fmt::format("\n  {} ", word)) == std::string_view::npos &&
+            std::ranges::count(others, word) == 0) {
+            others.push_back(word);
+        }
+    }
+    std::ranges::sort(others);
+    return fmt::format("Usage: {0} [-f FILE{1}] [-F table|json|plain] COMMAND\n{2}\n{3}\n"
+                       "\"{0} help COMMAND\" explains a command, with an example.\n"
+                       "\"{0} help\" lists all commands and options.\n",
+                       tool_name(tool), tool == Tool::ctl ? "" : " | --url=URL", kCommonCommands,
+                       folded(fmt::format("Other commands: {}\n", fmt::join(others, ", ")), kScreenWidth, 2));
 }
 
 } // namespace pgbalancer::bctl

@@ -83,6 +83,7 @@ struct CommandLine {
     Tool tool = Tool::bctl;
     bool is_one_word = false; // the command was spelled as "nodes" or "attach", not as "nodes list" or "nodes attach"
     bool help = false;
+    bool full_help = false; // the command `help` was given, which lists everything even at a terminal
     bool version = false;
     std::vector<std::string> arguments;
 
@@ -117,5 +118,7 @@ CommandResult<std::vector<NamedValue>> parse_named_values(const CommandLine &lin
 
 // Returns the help for all commands and options, or only for `topic`, such as "nodes" or "nodes promote".
 std::string help_text(std::span<const std::string> topic = {}, Tool tool = Tool::bctl);
+// Returns the help that fits a screen of 80 by 24 characters.
+std::string short_help_text(Tool tool);
 
 } // namespace pgbalancer::bctl

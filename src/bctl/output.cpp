@@ -86,7 +86,7 @@ std::optional<std::string> value_text(const Json &value, Kind kind, Audience aud
     return audience == Audience::person ? for_person(value, kind) : number_text(value);
 }
 
-CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fields, OutputStyle style) {
+CommandResult<std::vector<std::string>> row_texts(const Json &rows, std::span<const Field> fields, OutputStyle style) {
     if (!rows.is_array()) {
         return unexpected_response("a list is missing");
     }
@@ -96,20 +96,28 @@ CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fi
         table.front().emplace_back(field.title);
         right_aligned.push_back(field.kind >= Kind::number && field.kind <= Kind::percent);
     }
-    std::string tabbed;
+    std::vector<std::string> tabbed;
     for (const Json &row : rows.elements()) {
         auto cells = read_cells(row, fields, style);
         if (!cells) {
             return cells.error();
         }
-        tabbed += fmt::format("{}\n", fmt::join(*cells, "\t"));
+        tabbed.push_back(fmt::format("{}\n", fmt::join(*cells, "\t")));
         table.push_back(std::move(*cells));
     }
     if (style.audience == Audience::program) {
         return tabbed;
     }
-    std::string text = text_table(table, right_aligned);
-    return style.colour ? text.insert(text.find('\n') + 1, kPlain).insert(0, kFaint) : text;
+    std::vector<std::string> texts = fitted_rows(table, right_aligned, style.width);
+    if (style.colour) {
+        texts.front() = kFaint + texts.front() + kPlain;
+    }
+    return texts;
+}
+
+CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fields, OutputStyle style) {
+    const auto texts = row_texts(rows, fields, style);
+    return texts ? CommandResult<std::string>(fmt::format("{}", fmt::join(*texts, ""))) : texts.error();
 }
 
 CommandResult<std::string> line_text(const Json &row, std::span<const Field> fields, OutputStyle style) {
@@ -117,7 +125,8 @@ CommandResult<std::string> line_text(const Json &row, std::span<const Field> fie
     if (!cells) {
         return cells.error();
     }
-    return fmt::format("{}\n", fmt::join(*cells, style.audience == Audience::program ? "\t" : "  "));
+    return style.audience == Audience::program ? fmt::format("{}\n", fmt::join(*cells, "\t"))
+                                               : folded(fmt::format("{}\n", fmt::join(*cells, "  ")), style.width, 4);
 }
 
 CommandResult<std::string> record_text(const Json &record, std::span<const Field> fields, OutputStyle style) {
@@ -127,7 +136,9 @@ CommandResult<std::string> record_text(const Json &record, std::span<const Field
     }
     std::vector<TableRow> table;
     std::string tabbed;
+    size_t indent = 0; // where the values begin
     for (size_t i = 0; i < fields.size(); i++) {
+        indent = std::max(indent, std::string_view(fields[i].title).size() + 2);
         const Json value = record.at(fields[i].path);
         if (fields[i].kind == Kind::lines && value.is_array() && value.size() != 0) {
             const char *title = fields[i].title;
@@ -139,7 +150,7 @@ CommandResult<std::string> record_text(const Json &record, std::span<const Field
         }
         tabbed += fmt::format("{}\t{}\n", fields[i].path, (*cells)[i]);
     }
-    return style.audience == Audience::program ? tabbed : text_table(table);
+    return style.audience == Audience::program ? tabbed : folded(text_table(table), style.width, indent);
 }
 
 } // namespace pgbalancer::bctl

@@ -13,6 +13,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <vector>
 
 namespace pgbalancer::bctl {
 
@@ -44,10 +45,13 @@ struct Field {
 struct OutputStyle {
     Audience audience = Audience::person;
     bool colour = false;
+    size_t width = kAnyWidth; // of the terminal
 };
 
 // `rows` must be an array of objects. Fails with not_understood if a value's type does not match its field.
 CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fields, OutputStyle style);
+// Like rows_text(), but returns the text of each row apart. For people, the heading comes first.
+CommandResult<std::vector<std::string>> row_texts(const Json &rows, std::span<const Field> fields, OutputStyle style);
 // Formats one row without a heading, for rows that arrive one at a time.
 CommandResult<std::string> line_text(const Json &row, std::span<const Field> fields, OutputStyle style);
 CommandResult<std::string> record_text(const Json &record, std::span<const Field> fields, OutputStyle style);

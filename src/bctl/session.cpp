@@ -95,7 +95,8 @@ Session::Session(const Settings &settings, Format format) : api_(settings), form
 
 OutputStyle Session::style() const {
     return {.audience = format_ == Format::table ? Audience::person : Audience::program,
-            .colour = colour_ && format_ == Format::table};
+            .colour = colour_ && format_ == Format::table,
+            .width = terminal_width()};
 }
 
 ExitCode Session::show_rows(const CommandResult<Json> &response, const char *member, std::span<const Field> fields) {
@@ -143,7 +144,10 @@ ExitCode Session::fail(const Failure &failure) {
 
 ExitCode run_command(const CommandLine &line) {
     if (line.version || line.help) {
-        fputs(line.version ? "bctl " PGBALANCER_VERSION "\n" : help_text(line.arguments, line.tool).c_str(), stdout);
+        const bool is_short = line.arguments.empty() && !line.full_help && isatty(STDOUT_FILENO) != 0;
+        const std::string help = is_short ? short_help_text(line.tool) : help_text(line.arguments, line.tool);
+        const size_t indent = line.arguments.empty() && !is_short ? 34 : 6; // where the explanations begin
+        fputs(line.version ? "bctl " PGBALANCER_VERSION "\n" : folded(help, terminal_width(), indent).c_str(), stdout);
         return ExitCode::done;
     }
     const auto settings = load_settings(line);

@@ -1,6 +1,5 @@
 // top_command.cpp: bctl top, which lists the statements that take most time, and bctl advise.
 #include "bctl/session.h"
-#include "common/text.h"
 #include "common/text_table.h"
 
 namespace pgbalancer::bctl {
@@ -73,16 +72,17 @@ CommandResult<std::string> top_text(const Json &response, OutputStyle style) {
     for (Json &statement : statements.elements()) {
         flatten_tallies(statement);
     }
-    const bool for_program = style.audience == Audience::program;
-    auto table =
-        rows_text(statements, std::span(kTopFields).first(for_program ? std::size(kTopFields) : kTopColumns), style);
-    if (!table || for_program) {
-        return table;
+    if (style.audience == Audience::program) {
+        return rows_text(statements, kTopFields, style);
     }
-    std::string_view lines = *table;
-    std::string text = fmt::format("{}\n", take_until(lines, '\n'));
+    const auto rows = row_texts(statements, std::span(kTopFields).first(kTopColumns), style);
+    if (!rows) {
+        return rows.error();
+    }
+    auto row = rows->begin();
+    std::string text = *row++;
     for (const Json &statement : statements.elements()) {
-        text += fmt::format("{}\n{}{}\n", take_until(lines, '\n'),
+        text += fmt::format("{}{}{}\n", *row++,
                             statement.member("statement").is_null() ? "   (empty, or not read by pgbalancer)\n" : "",
                             lines_below(statement, std::span(kTopFields).subspan(kTopColumns)));
         if (const std::string running = person_text(statement, "running", Kind::number);
@@ -91,14 +91,14 @@ CommandResult<std::string> top_text(const Json &response, OutputStyle style) {
                                 person_text(statement, "longest_running_ms", Kind::milliseconds));
         }
     }
-    text += fmt::format("{}{} of {} statements in the last {}.\n", lines, statements.size(),
+    text += fmt::format("{} of {} statements in the last {}.\n", statements.size(),
                         person_text(response, "total", Kind::number), person_text(response, "seconds", Kind::seconds));
     if (!response.member("others").is_null()) {
         text += fmt::format("Lighter statements with {} calls and {} did not fit into top_statements.\n",
                             person_text(response, "others.calls", Kind::number),
                             person_text(response, "others.executed_ms", Kind::milliseconds));
     }
-    return text;
+    return folded(text, style.width, 5);
 }
 
 CommandResult<std::string> advice_text(const Json &response, OutputStyle style) {

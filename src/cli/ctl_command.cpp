@@ -5,6 +5,7 @@
 #include "cli/commands.h"
 #include "common/clock.h"
 #include "common/text.h"
+#include "common/text_table.h"
 #include "ipc/control_channel.h"
 #include "ipc/operation_hints.h"
 #include "main/process/child_policy.h"
@@ -222,7 +223,7 @@ int send_ctl_request(const Config &config, const CtlRequest &request) {
     const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
     if (message->fd) {
         const auto text = read_sealed_text(message->fd);
-        fputs(text ? text->c_str() : text.error().message.c_str(), stdout);
+        fputs(folded(text ? *text : text.error().message, terminal_width(), 6).c_str(), stdout);
     } else if (const std::string_view warning = warning_in(*answer); !warning.empty()) {
         printf("%.*s\n", static_cast<int>(strcspn(answer->message, ";")), answer->message);
         fmt::print(stderr, "warning: {}\n", warning);

@@ -62,14 +62,15 @@ class Bctl:
         )
         return Done(done.returncode, done.stdout, done.stderr)
 
-    def on_terminal(self, *arguments, answers: tuple[tuple[str, str], ...] = (), timeout: float = 60) -> Done:
-        """On a terminal, where each (prompt, answer) is typed once the prompt is there."""
+    def on_terminal(self, *arguments, answers: tuple[tuple[str, str], ...] = (), timeout: float = 60, columns: int = 0) -> Done:
+        """On a terminal, where each (prompt, answer) is typed once the prompt is there. With 0 columns, its width is unknown."""
 
         def prepare():
             signal.signal(signal.SIGINT, signal.SIG_DFL)  # ignored in what a shell runs in the background
             fcntl.ioctl(0, termios.TIOCSCTTY, 0)  # so that Ctrl-C reaches it
 
         ours, theirs = pty.openpty()
+        termios.tcsetwinsize(ours, (24, columns))
         try:
             process = subprocess.Popen(
                 self._argv(arguments), stdin=theirs, stdout=theirs, stderr=theirs, env=self.environment, start_new_session=True,
@@ -103,3 +104,10 @@ class Bctl:
             text=True,
             env=self.environment,
         )
+
+
+class Ctl(Bctl):
+    """`pgbalancer -f FILE ctl`."""
+
+    def _argv(self, arguments) -> list[str]:
+        return [str(word) for word in (pgbalancer_binary(), *self.arguments, "ctl", *arguments)]

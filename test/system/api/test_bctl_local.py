@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from support import processes
-from support.bctl import Bctl, Done, binary
+from support.bctl import Bctl, Ctl, Done, binary
 from support.lab import namespaces
 from support.moving_cluster import recovery, restarting
 from support.paths import ROOT, pgbalancer_binary
@@ -26,13 +26,6 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can take an
 DONE, FAILED, USAGE, NO_ANSWER, NOT_ALLOWED, NOT_FOUND, CONFLICT = range(7)
 OWN_NAME = pwd.getpwuid(os.geteuid()).pw_name
 SERVICE, STRANGER = pwd.getpwnam("nobody"), pwd.getpwnam("daemon")
-
-
-class Ctl(Bctl):
-    """`pgbalancer -f FILE ctl`."""
-
-    def _argv(self, arguments) -> list[str]:
-        return [str(word) for word in (pgbalancer_binary(), *self.arguments, "ctl", *arguments)]
 
 
 def local(tool: type[Bctl], balancer, home: Path, **environment: str) -> Bctl:

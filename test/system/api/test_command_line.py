@@ -1,11 +1,15 @@
 """What a person at the keyboard gets from `pgbalancer` and `bctl`: a suggestion for a wrong word, and output that fits the terminal."""
 
+import re
 import subprocess
 
 import pytest
 
-from support.bctl import Bctl, binary
+from support.bctl import Bctl, Ctl, binary
 from support.paths import pgbalancer_binary
+from support.ports import free_port
+from support.raw_client import connected
+from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -58,3 +62,35 @@ def test_h_without_a_host_shows_the_help():
 
 def test_a_mistyped_parameter_gets_a_suggestion(make_balancer, tmp_path):
     assert 'did you mean "max_pool"?' in Bctl(tmp_path, "-p", make_balancer().rest_port)("config", "get", "max_pol").err
+
+
+@pytest.mark.parametrize("tool", [Bctl, Ctl])
+def test_the_help_fits_one_screen_and_leads_to_every_command(tool, tmp_path):
+    program = tool(tmp_path)
+    short, full = program.on_terminal("--help").text, program("--help").out
+    assert len(short.splitlines()) < 24 and max(map(len, short.splitlines())) <= 80, short
+    assert set(re.findall(r"(?m)^  ([a-z]+)", full)) <= set(re.findall(r"[a-z]+", short))
+    assert program.on_terminal("help").text == full
+
+
+def test_tables_fit_the_terminal_and_lose_nothing(make_balancer, cluster, stack, tmp_path):
+    host = cluster.primary.host
+    balancer = make_balancer(backends=[(host, cluster.primary.port), (host, free_port())])
+    bctl, ctl = (tool(tmp_path, "-f", balancer.conf_path) for tool in (Bctl, Ctl))
+    await_condition(lambda: "Connection refused" in bctl("nodes").out)
+    stack.enter_context(connected(balancer, application_name="a" * 63)).query(f"SELECT {'now(), ' * 30} 1 AS the_end")
+    await_condition(lambda: "the_end" in bctl("top").out)
+    expected = [
+        (bctl, "nodes", "refused"), (bctl, "nodes info 1", "refused"), (bctl, "health", "refused"), (bctl, "events", "refused"),
+        (bctl, "sessions", "the_end"), (bctl, "top", "the_end"), (bctl, "config show", "max_pool"), (bctl, "forecast", "down"),
+        (ctl, "nodes", "refused"),
+    ]  # fmt: skip
+    for columns in 40, 80, 160:
+        for tool, command, word in expected:
+            shown = tool.on_terminal(*command.split(), columns=columns).text
+            assert max(map(len, shown.splitlines())) <= columns and word in shown, shown
+
+    narrow, wide = (bctl.on_terminal("nodes", columns=columns).text for columns in (80, 500))
+    assert re.match("ID +HOST +PORT +ROLE +STATUS", narrow) and "TAKES WRITES: yes" in narrow and "\n    REMARK: connection" in narrow
+    assert len(wide.splitlines()) == 3 and wide == bctl("-F", "table", "nodes").out
+    assert [len(line.split("\t")) for line in bctl.on_terminal("-F", "plain", "nodes", columns=40).text.splitlines()] == [14, 14]

@@ -38,6 +38,33 @@ TEST(a_record_is_a_line_for_each_field) {
     assert_string_equal(program.c_str(), "id\t1\nhost\tdb1\nstatus\tup\nlag.bytes\t-\n");
 }
 
+TEST(a_column_without_room_stands_below_its_row) {
+    const std::string text = text_of(rows_text, kRows, {.audience = Audience::person, .width = 27});
+    assert_string_equal(text.c_str(), "ID  HOST             STATUS\n"
+                                      " 0  db1.example.com  up\n"
+                                      "    LAG: 2.0 kB\n"
+                                      "10  db2              down\n");
+}
+
+TEST(lines_are_folded_at_blanks_and_never_inside_a_character) {
+    const struct {
+        const char *text;
+        const char *expected;
+    } cases[] = {
+        {"one  two\n\nthree\n", "one  two\n\nthree\n"},
+        {"one two  three", "one two\n  three"},
+        {"  abcdefghijklmno", "  abcdef\n  ghijkl\n  mno"},
+        {"\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\u00f6",
+         "\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\u00e4\n  \u00f6"},
+        {"is \x1b[31mdown\x1b[0m now", "is \x1b[31mdown\x1b[0m\n  now"},
+    };
+    for (const auto &c : cases) {
+        if (const std::string text = pgbalancer::folded(c.text, 8, 2); text != c.expected) {
+            fail_msg("%s: %s", c.text, text.c_str());
+        }
+    }
+}
+
 TEST(colour_does_not_move_columns) {
     const std::string text = text_of(rows_text, kRows, {.audience = Audience::person, .colour = true});
     assert_non_null(strstr(text.c_str(), " 0  db1.example.com  \x1b[32mup\x1b[0m      2.0 kB\n"));
