@@ -78,11 +78,15 @@ CheckOutcome classify_refusal(std::string_view sqlstate) {
 bool has_too_many_connections(std::string_view libpq_message) { return find_sqlstate(libpq_message) == "53300"; }
 
 std::string tidy_message(std::string_view libpq_message) {
+    // Besides the place in the server's source, these are libpq's guesses, which mislead if a server was stopped on
+    // purpose.
+    constexpr std::string_view kOmitted[] = {"LOCATION:  ", "Is the server running ", "This probably means the server ",
+                                             "before or while processing the request."};
     std::string result;
     while (!libpq_message.empty()) {
         std::string_view line = take_until(libpq_message, '\n');
         line.remove_prefix(std::min(line.find_first_not_of(" \t"), line.size()));
-        if (!line.empty() && !line.starts_with("LOCATION:  ")) {
+        if (!line.empty() && std::ranges::none_of(kOmitted, [line](auto start) { return line.starts_with(start); })) {
             result += (result.empty() ? "" : "; ") + std::string(line);
         }
     }

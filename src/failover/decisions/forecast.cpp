@@ -220,8 +220,7 @@ class Forecaster {
     std::string rejections() const {
         std::string text;
         for (const Assessment &assessment : result_.succession.nodes) {
-            text += fmt::format("{}{}: {}", text.empty() ? ": " : "; ",
-                                nodes_[static_cast<size_t>(assessment.node)].name, assessment.reason);
+            text += fmt::format("; {}: {}", nodes_[static_cast<size_t>(assessment.node)].name, assessment.reason);
         }
         return text;
     }

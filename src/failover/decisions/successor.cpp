@@ -128,9 +128,9 @@ class SuccessorChoice {
             narrow([](const Candidate &) { return false; },
                    [](const Candidate &) { return "another standby has already been promoted"; });
         } else if (candidates_.empty()) {
-            result_.obstacle =
-                std::string(rules_.is_switchover && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
-                (rejections_.empty() ? "" : ": " + rejections_);
+            const bool is_refusal = rules_.is_switchover && rules_.wanted >= 0;
+            result_.obstacle = is_refusal ? "refused" : "no standby can be promoted";
+            result_.obstacle += rejections_.empty() ? "" : (is_refusal ? ": " : "; ") + rejections_;
         } else {
             choose();
         }
@@ -451,14 +451,22 @@ class SuccessorChoice {
                                            name, missing, chosen.facts->id);
         } else {
             result_.successor = chosen.facts->node;
-            result_.loss =
-                rules_.needs_proof && has_every_commit(chosen) ? "the node has every synchronous commit; " : "";
-            result_.loss += rules_.accepted.lsn == 0
-                                ? "how much WAL is lost is not known"
-                                : fmt::format("{} bytes of WAL are lost, and any that the old primary wrote after its "
-                                              "last check",
-                                              missing);
+            result_.loss = loss_text(missing, rules_.needs_proof && has_every_commit(chosen));
         }
+    }
+
+    // The dashboard reads these words, in lossOf() of failover.mjs.
+    std::string loss_text(uint64_t missing, bool has_synchronous_commits) const {
+        const std::string start = has_synchronous_commits ? "the node has every synchronous commit; " : "";
+        if (rules_.accepted.lsn == 0) {
+            return start + "how much WAL is lost is not known";
+        }
+        if (missing > 0) {
+            return fmt::format("{}{} bytes of WAL are lost, and any that the old primary wrote after its last check",
+                               start, missing);
+        }
+        return fmt::format("{}nothing is lost up to the last check of the old primary{}", start,
+                           has_synchronous_commits ? "" : ", but later commits may be missing");
     }
 
     std::span<const NodeFacts> nodes_;

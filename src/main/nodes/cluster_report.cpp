@@ -128,7 +128,7 @@ std::string report_forecast(const SharedState &shared, const Config &config) {
             number_of(shared, successor.node), successor.lost_bytes,
             seconds_cell(std::chrono::microseconds(forecast.wait.total()).count()));
     } else {
-        text = fmt::format("{}{}{}\n", lost, forecast.succession.successor < 0 ? "no standby would be promoted: " : "",
+        text = fmt::format("{}{}{}\n", lost, forecast.succession.successor < 0 ? "no standby would be promoted; " : "",
                            visible(forecast.obstacle));
     }
     std::vector<TableRow> rows{{"node", "lacks", "to replay", "why, or why not"}};

@@ -7,6 +7,7 @@
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/lost_commits.h"
 #include "main/nodes/node_table.h"
+#include "pgclient/server_text.h"
 #include "shm/names.h"
 #include "shm/node_report.h"
 
@@ -19,6 +20,15 @@ namespace pgbalancer {
 using namespace std::chrono_literals;
 
 namespace {
+
+// Returns a health check's error. If the server has sent it, omits the address and the severity that precede its text.
+std::string plain_check_error(std::string_view error) {
+    const std::string_view sqlstate = find_sqlstate(error);
+    const std::string label = fmt::format(":  {}: ", sqlstate);
+    const size_t at = error.find(label);
+    return at == std::string_view::npos ? std::string(error)
+                                        : fmt::format("{} (SQLSTATE {})", error.substr(at + label.size()), sqlstate);
+}
 
 constexpr double kMaxWeight = 1000000; // the same limit as for backend_weightN
 
@@ -460,7 +470,7 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
         return fmt::format(
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
             probation(node.losses, max_probation_) / 1s);
-    case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
+    case NodeFault::refuses_logins: return plain_check_error(node.seen.last_error.view());
     case NodeFault::same_server:
         return fmt::format("the host name leads to {}; the node is used when it leads to a standby",
                            node.many_servers ? "a primary, but has the flag MANY_SERVERS" : "the primary");
@@ -475,22 +485,26 @@ std::string NodeTable::reason_of(int index, NodeStatus status) const {
                          : is_taken_out(status)            ? node.admin_reason
                                                            : std::string();
     // Without a primary, a former one may be the best server that is left.
-    if (!node.published.former_primary || primary_ < 0 || status == NodeStatus::up) {
+    if (primary_ < 0 || status == NodeStatus::up) {
         return reason;
     }
-    if (is_becoming_standby(shared_, index)) {
-        return "former primary, which is being made a standby";
+    if (is_becoming_standby(shared_, index) && (node.published.former_primary || reason.empty())) {
+        return node.published.former_primary ? "former primary, which is being made a standby"
+                                             : "the node is being recovered";
+    }
+    if (!node.published.former_primary) {
+        return reason;
     }
     if (status == NodeStatus::quarantined) {
         const bool is_foreign = node.published.fault == NodeFault::other_cluster;
-        return fmt::format("former primary: {}{}", reason,
+        return fmt::format("former primary; {}{}", reason,
                            is_foreign ? "; with an empty data directory, the node needs recovery" : "");
     }
-    return fmt::format("former primary: {}; the node needs recovery",
-                       !reason.empty() ? reason
+    return fmt::format("{}; the node needs recovery",
+                       !reason.empty() ? "former primary; " + reason
                        : status == NodeStatus::starting
-                           ? "the server is starting or stopping"
-                           : "the server does not answer, and would start as a second primary");
+                           ? "the former primary is starting or stopping"
+                           : "the former primary does not answer, and would start as a second primary");
 }
 
 // Updates the node's snapshot, and logs and records the change. Returns true if the snapshot must be published again.
@@ -507,7 +521,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
         const std::string hint = recoverable ? fmt::format(" (bctl nodes recover {})", published.id) : "";
         published.last_error.set(shortened(reason + hint, published.last_error.kMaxBytes));
     } else if (node.seen.outcome != CheckOutcome::none) {
-        published.last_error = node.seen.last_error;
+        published.last_error.set(plain_check_error(node.seen.last_error.view()));
     }
     published.address = node.seen.address;
     published.name_has_moved = node.seen.name_has_moved;

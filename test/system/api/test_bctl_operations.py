@@ -86,3 +86,27 @@ def test_a_copy_has_a_bar_with_bytes_and_the_time_left(moving, guard, tmp_path):
     balancer = guard(**recovery(moving) | {"recovery_command": backup})
     shown = Bctl(tmp_path, "-p", balancer.rest_port).on_terminal("nodes", "recover", 2, "--force")
     assert re.search(r"\[#+-+\] \d+ % copied [\d.]+ MB of \d+ MB, about \d+ s left", shown.out), shown
+
+
+def test_a_standby_is_said_to_be_recovered_only_while_that_runs(moving, guard, tmp_path):
+    gate = moving.nodes[2].directory / "may_fail"
+    balancer = guard(**recovery(moving) | {"recovery_command": f"until [ -e {gate} ]; do sleep 0.1; done; false"})
+    bctl = Bctl(tmp_path, "-p", balancer.rest_port)
+
+    def await_remark(end: str) -> None:
+        await_condition(lambda: bctl("nodes", "info", 2).record["remark"].endswith(end), 20, end)
+
+    end(moving.nodes[2])
+    await_remark("Connection refused")
+    assert bctl("nodes", "recover", 2, "--wait=0").code == DONE
+    await_remark("the node is being recovered")
+    gate.touch()
+    await_remark("Connection refused")
+
+
+def test_a_servers_refusal_is_shown_without_a_chain_of_colons(make_balancer, tmp_path):
+    balancer = make_balancer(health_check_user="app", health_check_password="wrong", start=False)
+    balancer.launch()
+    bctl = Bctl(tmp_path, "-p", balancer.rest_port)
+    expected = 'password authentication failed for user "app" (SQLSTATE 28P01)'
+    await_condition(lambda: bctl("nodes", "info", 0).record.get("last_error") == expected)

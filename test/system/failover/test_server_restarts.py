@@ -82,11 +82,13 @@ def test_a_former_primary_is_called_that_until_it_is_recovered(moving, guard):
         assert node["former_primary"]
         for text in node["last_error"], health(balancer)["reason"], ctl(balancer, "nodes"):
             assert "former primary" in text and "bctl nodes recover 0" in text and "Is the server running" not in text, text
+        assert health(balancer)["reason"].count(": ") == 1
         return [why["command"] for why in causes(balancer, "former_primary")] == ["bctl nodes recover 0"]
 
     balancer = guard(**recovery(moving))
     replace_primary(moving, balancer)
     await_condition(is_named)
+    assert "nothing is lost up to the last check of the old primary, but later" in await_outcome(balancer, "failover")
     balancer.stop()
     balancer.start()
     await_condition(is_named)

@@ -268,6 +268,9 @@ TEST(a_succession_names_the_loss) {
     const std::vector nodes{standby(1, kEnd - 100)};
     const std::string known = decide_succession(nodes, kPlain).loss;
     const std::string unknown = decide_succession(nodes, with([](SuccessionRules &r) { r.accepted.lsn = 0; })).loss;
+    const std::vector complete{standby(1, kEnd)};
+    const std::string none = decide_succession(complete, kPlain).loss;
+    assert_true(none.starts_with("nothing is lost up to") && none.ends_with("later commits may be missing"));
     assert_true(known.starts_with("100 bytes of WAL are lost"));
     assert_true(unknown.ends_with("not known"));
 }
