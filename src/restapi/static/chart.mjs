@@ -2,11 +2,11 @@
 
 import { element, setText, svg } from './dom.mjs'
 import { clock, duration } from './format.mjs'
-import { ceiling, linePath, position, stackedAreas, total } from './series.mjs'
+import { ceiling, linePath, position, stackedAreas, timeTicks, total } from './series.mjs'
 
 export class Chart {
   #series = null
-  #start = element('span')
+  #axis = element('p', { class: 'axis', 'aria-hidden': 'true' })
   #figure = element('p', { class: 'figure' }, '–')
   #top = element('span', { class: 'top-value' })
   #shapes = svg('g')
@@ -29,8 +29,7 @@ export class Chart {
     this.name = name
     this.format = format
     this.areas = areas
-    const axis = element('p', { class: 'axis', 'aria-hidden': 'true' }, this.#start, element('span', {}, 'now'))
-    place.append(element('header', {}, this.#figure, this.#top), this.#picture, axis, ...(areas ? [this.#legend] : []))
+    place.append(element('header', {}, this.#figure, this.#top), this.#picture, this.#axis, ...(areas ? [this.#legend] : []))
     this.#picture.addEventListener('pointermove', (event) => this.#point(event))
     this.#picture.addEventListener('pointerleave', () => this.#leave())
   }
@@ -41,8 +40,10 @@ export class Chart {
     const highest = Math.max(0, ...this.#series.samples.map(total))
     const top = ceiling(highest)
     setText(this.#top, this.format(top))
-    setText(this.#start, `${duration(this.#series.span / 1000)} ago`)
+    const ticks = timeTicks(series)
+    this.#axis.replaceChildren(...ticks.map(({ x, text }) => element('span', { '--at': `${x / 10}%` }, text)))
     this.#shapes.replaceChildren(
+      ...ticks.map(({ x }) => svg('line', { class: 'grid', x1: x, x2: x, y1: 0, y2: 104 })),
       ...(this.areas
         ? stackedAreas(this.#series, top).map(({ key, path }) => svg('path', { class: 'area', d: path, fill: this.areas.colour(key) }))
         : [svg('path', { class: 'line', d: linePath(this.#series, 'value', top) })]),

@@ -4,7 +4,7 @@
 // for all its tabs, so six tabs with a stream each could ask nothing else.
 
 import { byId, element } from './dom.mjs'
-import { clock } from './format.mjs'
+import { clock, sentence } from './format.mjs'
 
 const MOST = 200
 
@@ -28,14 +28,23 @@ const WHAT = {
   problem: 'Problem',
   commits_given_up: 'Commits given up',
 }
-const ABOUT_A_SERVER = new Set(['node_status', 'node_role', 'node_weight', 'failover', 'switchover', 'recovery', 'restart'])
+const NODE_CHANGES = new Set(['node_status', 'node_role', 'node_weight'])
+const OPERATIONS = { failover: 'to', switchover: 'to', recovery: 'of', restart: 'of' }
 
 // A line about an event; `nameOf` a server's number is how people know it.
-export function describe({ type, node_id: node, old_primary: former, reason }, nameOf) {
+export function describe({ type, node_id: node, old_primary: former, reason: given }, nameOf) {
+  const reason = given?.replaceAll('->', '→') ?? ''
   if (type === 'primary_changed' && node === null) return 'There is no primary'
   if (type === 'primary_changed' && (former === null || former === node)) return `The primary is ${reason}`
-  const server = ABOUT_A_SERVER.has(type) && node !== null ? nameOf(node) : ''
-  return [WHAT[type], server, reason?.replaceAll('->', '→')].filter(Boolean).join(': ') || type
+  if (NODE_CHANGES.has(type) || type in OPERATIONS) {
+    // The reason is a change or a result, such as "up → down" or "failed", and perhaps a colon and the details.
+    const [, result, details] = /^(.*?)(?:: (.*))?$/s.exec(reason)
+    const server = node === null ? '' : nameOf(node)
+    const head = type in OPERATIONS ? [WHAT[type], server && `${OPERATIONS[type]} ${server}`, result] : [server && `${server}:`, result]
+    return head.filter(Boolean).join(' ') + (details ? `. ${sentence(details)}` : '')
+  }
+  const isPlain = !reason.includes(': ')
+  return [WHAT[type], isPlain ? reason : sentence(reason)].filter(Boolean).join(isPlain ? ': ' : '. ') || type
 }
 
 // Numbers begin anew when pgbalancer is restarted.

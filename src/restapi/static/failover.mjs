@@ -1,7 +1,7 @@
 // failover.mjs: the notice that a failover has happened, and what to do next.
 
 import { byId, setAttribute, setText } from './dom.mjs'
-import { bytes, clock } from './format.mjs'
+import { bytes, clock, sentence as asSentence } from './format.mjs'
 import { primaryChanges } from './history.mjs'
 import { address, recoveryOf } from './topology.mjs'
 
@@ -45,7 +45,7 @@ function nextStep(node, change, operations, loss) {
   }
   if (change.type !== 'failover') return { next: `Next: make node ${id} a standby again, with the tool that promoted node ${change.new_primary}.` }
   const message = recoveryFailure(change, operations)
-  const failure = message && !message.includes('the server has commits') ? ` The last recovery failed: ${message}` : ''
+  const failure = message && !message.includes('the server has commits') ? ` The last recovery failed. ${asSentence(message)}` : ''
   if (loss) {
     const isDetached = node.status === 'detached'
     return {

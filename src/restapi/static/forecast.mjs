@@ -1,7 +1,7 @@
 // forecast.mjs: what would happen if the primary were lost now.
 
 import { byId, setAttribute, setLines, setText } from './dom.mjs'
-import { bytes, count } from './format.mjs'
+import { bytes, count, sentence } from './format.mjs'
 
 const seconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)} s`
 
@@ -10,8 +10,10 @@ const some = (number, what) => `${count(number)} ${what}${number === 1 ? '' : 's
 // The whole in a sentence.
 export function summary(forecast, nameOf) {
   const { ready, successor, obstacle, primary_lost: lost, lost_bytes: missing, wait_seconds: wait } = forecast
-  if (!ready && successor !== null) return obstacle
-  if (!ready) return `No standby ${lost ? 'can' : 'would'} be promoted: ${obstacle}`
+  if (!ready && successor !== null) return sentence(obstacle)
+  // The list below the summary has the reason of each node.
+  const why = /^no standby (is available|can be promoted)/.test(obstacle) ? '' : ` ${sentence(obstacle ?? '')}`
+  if (!ready) return `No standby ${lost ? 'can' : 'would'} be promoted.${why}`
   const loss = missing > 0 ? `, losing the last ${bytes(missing)} of WAL` : ''
   return `${nameOf(successor)} ${lost ? 'becomes' : 'would become'} the primary${loss}. Sessions wait for about ${seconds(wait)}.`
 }

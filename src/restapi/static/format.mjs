@@ -57,6 +57,11 @@ export function lag(delayBytes, delaySeconds) {
     : bytes(delayBytes)
 }
 
+// A message of the API as a sentence. A name such as max_pool or db1 keeps its small letter.
+export function sentence(text) {
+  return text.replace(/^(?!pgbalancer|bctl)[a-z](?=[a-z]*[ ,;:])/, (letter) => letter.toUpperCase()).replace(/[^.?]$/, '$&.')
+}
+
 // Time of day, here; with the date if it is another day.
 export function clock(text, now = new Date()) {
   const time = new Date(text)

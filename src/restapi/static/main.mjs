@@ -21,10 +21,9 @@ import { WatchdogView } from './watchdog.mjs'
 const PERIOD_MS = 2000
 const PAGES = ['overview', 'sessions', 'statements']
 const LONG_WAIT_MS = 1000 // shorter waits are normal under load
-const HEALTH = { ok: 'All is well', waiting: 'Clients are waiting', problem: 'Needs attention', degraded: 'Degraded', down: 'Down' }
-// The causes for which no client has to be queued
-const PROBLEMS = new Set(['server_errors', 'failing_statements', 'open_transactions', 'standby_lag', 'waiting_commits', 'refused_logins', 'former_primary',
-  'changed_load', 'long_statements', 'failed_logins', 'interruption'])
+const HEALTH = {
+  ok: 'All is well', waiting: 'Clients are waiting', locked: 'Sessions wait for a lock', problem: 'Needs attention', degraded: 'Degraded', down: 'Down',
+}
 
 let nodes = [] // as GET nodes lists them
 let nodeDetails = [] // as GET nodes/ID shows them
@@ -52,10 +51,16 @@ const statements = new StatementsPage(api, () => refresh())
 let timer = null
 let running = null
 
-// `finding` is 'waiting', 'problem' or 'ok'.
+// "Waiting" always means waiting for a server connection. A session in a lock queue has one.
+function findingOf(causes, stats) {
+  if (causes.some(({ queued }) => queued > 0) || stats.max_wait_ms >= LONG_WAIT_MS) return 'waiting'
+  if (causes.some(({ cause }) => cause === 'lock_holder')) return 'locked'
+  return causes.length > 0 ? 'problem' : 'ok'
+}
+
 function showHealth(health, finding) {
   const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary } = health
-  const state = status === 'ok' || (status === 'degraded' && finding === 'waiting') ? finding : status
+  const state = status === 'ok' || (status === 'degraded' && (finding === 'waiting' || finding === 'locked')) ? finding : status
   setAttribute(byId('health'), 'data-state', state)
   const hasOnlyPlainServers = all === 0 && status !== 'down'
   const servers = hasOnlyPlainServers ? '' : `${state !== status ? ';' : ':'} ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up`
@@ -101,8 +106,7 @@ async function load() {
   })
   login.welcome()
   nodes = list.nodes
-  const clientsWait = causes.some(({ cause }) => !PROBLEMS.has(cause)) || stats.max_wait_ms >= LONG_WAIT_MS
-  showHealth(health, clientsWait ? 'waiting' : causes.length > 0 ? 'problem' : 'ok')
+  showHealth(health, findingOf(causes, stats))
   showBanners(causes)
   if (shownPage() === 'statements') await statements.load()
   else await (shownPage() === 'sessions' ? sessions.load(nodes, nameOf) : loadOverview(stats, causes))

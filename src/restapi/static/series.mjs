@@ -2,6 +2,8 @@
 
 const MINUTE = 60 * 1000
 const GAP_MS = 12 * 1000 // samples are 5 seconds apart
+const TICK_STEPS = [0.25, 0.5, 1, 2, 5, 10, 15].map((minutes) => minutes * MINUTE)
+const MOST_TICKS = 5
 
 // The last `most` milliseconds of samples { time, values: { key: number } }.
 export class Series {
@@ -54,6 +56,18 @@ export function ceiling(value) {
 
 // Where a time lies in a box of width 1000, with the newest sample at the right.
 export const position = (series, time) => Math.min(1000, 1000 * (1 - (series.last.time - time) / series.span))
+
+// Returns { x, text } for up to five round times of day. A label at the very edge would stick out, so it has no text.
+export function timeTicks(series) {
+  const step = TICK_STEPS.find((one) => series.span / one <= MOST_TICKS) ?? TICK_STEPS.at(-1)
+  const ticks = []
+  for (let time = Math.ceil((series.last.time - series.span) / step) * step; time < series.last.time; time += step) {
+    const x = position(series, time)
+    const text = new Date(time).toTimeString().slice(0, step < MINUTE ? 8 : 5)
+    ticks.push({ x, text: x < 50 || x > 950 ? '' : text })
+  }
+  return ticks
+}
 
 // Splits samples where some are missing, so that no shape claims values for that time.
 function unbrokenRuns(samples) {

@@ -1,5 +1,7 @@
 """pgbalancer keeps the load of the last hour, and the dashboard draws it as soon as it is opened."""
 
+import re
+
 import pytest
 
 from support import browser, frontend
@@ -60,6 +62,7 @@ def test_the_page_shows_what_happened_before_it_was_opened(moving, guard):
         assert "0 now, at most 2 in" in page.find("#waiting svg").get_attribute("aria-label")
         assert " s in the last" in page.find("#longest-wait svg").get_attribute("aria-label")
         assert page.driver.execute_script("return document.querySelectorAll('.chart .mark').length") == 5, "one in each chart"
+        assert len(re.findall(r"\d\d:\d\d", page.text("#waiting .axis"))) >= 2, "the times of the ticks"
         assert page.complaints() == []
     finally:
         page.close()

@@ -233,6 +233,16 @@ def test_a_lock_holder_is_ended_with_two_clicks(start, open_page, stack):
     assert not page.find("#causes").is_displayed()
 
 
+def test_a_lock_queue_is_not_called_a_wait_for_a_connection(start, open_page, stack):
+    balancer = start()
+    holder, victim = (stack.enter_context(connected(balancer)) for _ in range(2))
+    holder.query("BEGIN; SELECT pg_advisory_xact_lock(41)")
+    victim.send(frontend.query("SELECT pg_advisory_xact_lock(41)"))
+    page = open_page("viewer", balancer)
+    page.await_text("#health", "Sessions wait for a lock")
+    page.await_text("#hub", "Waiting for a connection0")
+
+
 def test_a_standby_is_promoted_with_two_clicks(moving, guard, stack):
     balancer = guard(failover_confirm_time="1h", failover_hold_timeout=120)
     client = stack.enter_context(connected(balancer, timeout=60))

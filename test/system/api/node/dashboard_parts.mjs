@@ -9,7 +9,7 @@ import { details, summary } from '../../../../src/restapi/static/forecast.mjs'
 import { marksOf, merge } from '../../../../src/restapi/static/history.mjs'
 import { connectionStates, poolCells } from '../../../../src/restapi/static/pool.mjs'
 import * as format from '../../../../src/restapi/static/format.mjs'
-import { ceiling, linePath, Series, stackedAreas, total } from '../../../../src/restapi/static/series.mjs'
+import { ceiling, linePath, Series, stackedAreas, timeTicks, total } from '../../../../src/restapi/static/series.mjs'
 import { sessionsPath, sessionsSummary } from '../../../../src/restapi/static/sessions.mjs'
 import { remark } from '../../../../src/restapi/static/topology.mjs'
 import { describePeer, leadership } from '../../../../src/restapi/static/watchdog.mjs'
@@ -60,7 +60,8 @@ test('lost commits are to be saved before the recovery', () => {
     assert.match(`${lossy.loss} ${lossy.next}`, /^Commits (were|may have been) lost.* save .* before a recovery/)
     assert.deepEqual([lossy.command, lossy.action], ['bctl nodes detach 0', undefined])
   }
-  for (const reason of ['0 bytes of WAL are lost', 'the node has every synchronous commit; 80 bytes of WAL are lost']) {
+  const nothing = 'nothing is lost up to the last check of the old primary, but later commits may be missing'
+  for (const reason of [nothing, '0 bytes of WAL are lost', 'the node has every synchronous commit; 80 bytes of WAL are lost']) {
     assert.deepEqual([notice(reason).loss, notice(reason).action.label], ['', 'Recover node 0'])
   }
 })
@@ -89,7 +90,11 @@ test('events as people tell them', () => {
     [{ type: 'primary_changed', node_id: 1, old_primary: 1, reason: 'db1' }, 'The primary is db1'],
     [{ type: 'primary_changed', node_id: 1, old_primary: 0, reason: 'db1' }, 'New primary: db1'],
     [{ type: 'primary_changed', node_id: null, reason: 'none' }, 'There is no primary'],
-    [{ type: 'switchover', node_id: 1, reason: 'succeeded' }, 'Switchover: db1: succeeded'],
+    [{ type: 'switchover', node_id: 1, reason: 'succeeded' }, 'Switchover to db1 succeeded'],
+    [{ type: 'failover', node_id: null, reason: 'failed: no standby can be promoted' }, 'Failover failed. No standby can be promoted.'],
+    [{ type: 'recovery', node_id: 0, reason: 'failed: recovery_command failed: no ssh' }, 'Recovery of db0 failed. recovery_command failed: no ssh.'],
+    [{ type: 'node_status', node_id: 2, reason: 'up -> down: connection failed: refused' }, 'db2: up → down. Connection failed: refused.'],
+    [{ type: 'schedule', node_id: 2, reason: 'skipped: a restart' }, 'Schedule. Skipped: a restart.'],
     [{ type: 'paused', node_id: null, reason: '' }, 'Paused'],
     [{ type: 'of_tomorrow', node_id: null, reason: '' }, 'of_tomorrow'],
   ]
@@ -122,6 +127,18 @@ test('areas lie on each other, and the newest sample is at the right', () => {
   assert.equal(second.path, 'M0.0,50.00L1000.0,0.00L1000.0,50.00L0.0,75.00Z')
   assert.equal(linePath(series, '0', 40), 'M0.0,75.00L1000.0,50.00h0')
   assert.equal(linePath(series, 'nothing', 40), '')
+})
+
+test('a chart has ticks at round times of day', () => {
+  const ticksOf = (minutes) => {
+    const series = new Series(3600000)
+    const now = new Date(2026, 5, 7, 12, 1, 6).getTime()
+    for (const time of [now - minutes * 60000, now]) series.add(time, {})
+    return timeTicks(series).map(({ x, text }) => `${Math.round(x)} ${text}`)
+  }
+  assert.deepEqual(ticksOf(1), ['150 12:00:15', '400 12:00:30', '650 12:00:45', '900 12:01:00'])
+  assert.deepEqual(ticksOf(5), ['180 11:57', '380 11:58', '580 11:59', '780 12:00', '980 '])
+  assert.deepEqual(ticksOf(60), ['232 11:15', '482 11:30', '732 11:45', '982 '])
 })
 
 test('no shape bridges a time without samples', () => {
@@ -169,8 +186,9 @@ test('what a loss of the primary would mean, in words', () => {
   const good = { ready: true, obstacle: null, successor: 1, primary_lost: false, lost_bytes: 2048, wait_seconds: 3.25, wait, sessions: [], transactions_failed: 0, remarks: [] }
   assert.equal(summary(good, name), 'db1 would become the primary, losing the last 2.0 kB of WAL. Sessions wait for about 3.3 s.')
   assert.deepEqual(details(good), ['3.0 s to confirm the failure, 0.3 s for the promotion (measured)'])
-  const bad = { ...good, ready: false, successor: null, obstacle: 'no standby', primary_lost: true }
-  assert.equal(summary(bad, name), 'No standby can be promoted: no standby')
+  const bad = { ...good, ready: false, successor: null, obstacle: 'failover is off', primary_lost: true }
+  assert.equal(summary(bad, name), 'No standby can be promoted. Failover is off.')
+  assert.equal(summary({ ...bad, obstacle: 'no standby is available for promotion; node 1: the node is down' }, name), 'No standby can be promoted.')
   const sessions = [{ application_name: 'report', reason: 'temporary table', sessions: 2 }]
   assert.deepEqual(details({ ...good, sessions, transactions_failed: 4, remarks: ['a remark'] }).slice(1), [
     '4 transactions would fail', '2 sessions of report would end: temporary table', 'a remark',
