@@ -300,5 +300,5 @@ def test_the_banner_and_the_chart_show_problems_while_the_pool_has_room(start, o
     page.await_text("#errors", "53 resources")
     page.await_text("#errors", "22 invalid data")
     assert_readable(page)
-    confirm(page, "#cause-list button")
+    confirm(page, "#cause-list button:not([hidden])")
     await_condition(lambda: "Old open" not in page.text("#causes"), 20)
