@@ -93,6 +93,17 @@ std::string tidy_message(std::string_view libpq_message) {
     return visible(result);
 }
 
+std::string plain_refusal(std::string_view error) {
+    const std::string_view sqlstate = find_sqlstate(error);
+    const std::string label = fmt::format(":  {}: ", sqlstate);
+    const size_t at = error.find(label);
+    const size_t address = error.find("connection to server "); // pgbalancer's own words may stand before it
+    if (at == std::string_view::npos || address > at) {
+        return std::string(error);
+    }
+    return fmt::format("{}{} (SQLSTATE {})", error.substr(0, address), error.substr(at + label.size()), sqlstate);
+}
+
 std::string lsn_text(uint64_t lsn) { return fmt::format("{:X}/{:X}", lsn >> 32, lsn & UINT32_MAX); }
 
 std::optional<uint64_t> parse_lsn(std::string_view text) {

@@ -6,6 +6,7 @@
 #include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
 #include "pgclient/logins.h"
+#include "pgclient/server_text.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -289,7 +290,7 @@ std::string login_remark(const NodeLogins &logins, bool details) {
             text += result.state == LoginVerdict::refused
                         ? fmt::format("the server refuses the login of {}", user)
                         : fmt::format("the server rejects a query that {} needs", user);
-            text += details ? fmt::format(": {}", result.error.view()) : "";
+            text += details ? ": " + plain_refusal(result.error.view()) : "";
         }
     }
     return text;

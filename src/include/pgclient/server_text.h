@@ -26,6 +26,8 @@ CheckOutcome classify_refusal(std::string_view sqlstate);
 bool has_too_many_connections(std::string_view libpq_message);
 // Returns the message as one line for display, without its LOCATION line and without raw control characters.
 std::string tidy_message(std::string_view libpq_message);
+// Shortens the error of a refused login to the server's text and its SQLSTATE. Returns any other error unchanged.
+std::string plain_refusal(std::string_view error);
 
 // These convert a WAL position to and from the text form of pg_lsn, such as "16/B374D848".
 std::string lsn_text(uint64_t lsn);

@@ -21,15 +21,6 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Returns a health check's error. If the server has sent it, omits the address and the severity that precede its text.
-std::string plain_check_error(std::string_view error) {
-    const std::string_view sqlstate = find_sqlstate(error);
-    const std::string label = fmt::format(":  {}: ", sqlstate);
-    const size_t at = error.find(label);
-    return at == std::string_view::npos ? std::string(error)
-                                        : fmt::format("{} (SQLSTATE {})", error.substr(at + label.size()), sqlstate);
-}
-
 constexpr double kMaxWeight = 1000000; // the same limit as for backend_weightN
 
 std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
@@ -470,7 +461,7 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
         return fmt::format(
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
             probation(node.losses, max_probation_) / 1s);
-    case NodeFault::refuses_logins: return plain_check_error(node.seen.last_error.view());
+    case NodeFault::refuses_logins: return plain_refusal(node.seen.last_error.view());
     case NodeFault::same_server:
         return fmt::format("the host name leads to {}; the node is used when it leads to a standby",
                            node.many_servers ? "a primary, but has the flag MANY_SERVERS" : "the primary");
@@ -521,7 +512,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
         const std::string hint = recoverable ? fmt::format(" (bctl nodes recover {})", published.id) : "";
         published.last_error.set(shortened(reason + hint, published.last_error.kMaxBytes));
     } else if (node.seen.outcome != CheckOutcome::none) {
-        published.last_error.set(plain_check_error(node.seen.last_error.view()));
+        published.last_error.set(plain_refusal(node.seen.last_error.view()));
     }
     published.address = node.seen.address;
     published.name_has_moved = node.seen.name_has_moved;

@@ -105,8 +105,7 @@ def test_a_standby_is_said_to_be_recovered_only_while_that_runs(moving, guard, t
 
 
 def test_a_servers_refusal_is_shown_without_a_chain_of_colons(make_balancer, tmp_path):
-    balancer = make_balancer(health_check_user="app", health_check_password="wrong", start=False)
-    balancer.launch()
+    balancer = make_balancer(health_check_user="app", health_check_database="missing")
     bctl = Bctl(tmp_path, "-p", balancer.rest_port)
-    expected = 'password authentication failed for user "app" (SQLSTATE 28P01)'
-    await_condition(lambda: bctl("nodes", "info", 0).record.get("last_error") == expected)
+    expected = 'the server refuses the login of health_check_user: database "missing" does not exist (SQLSTATE 3D000)'
+    await_condition(lambda: bctl("nodes", "info", 0).record.get("remark") == expected)

@@ -49,6 +49,21 @@ TEST(a_message_becomes_one_line) {
     assert_string_equal(nothing.c_str(), "");
 }
 
+TEST(a_refusal_loses_the_address_and_the_severity) {
+    const std::pair<const char *, const char *> cases[] = {
+        {"connection to server at x failed: FATAL:  57P03: starting up", "starting up (SQLSTATE 57P03)"},
+        {"no logins: connection to server on socket x failed: FATAL:  53300: full", "no logins: full (SQLSTATE 53300)"},
+        {"connection to server at x failed: Connection refused",
+         "connection to server at x failed: Connection refused"},
+        {"ERROR:  42501: permission denied", "ERROR:  42501: permission denied"},
+    };
+    for (const auto &[error, expected] : cases) {
+        if (const std::string found = plain_refusal(error); found != expected) {
+            fail_msg("%s: %s", error, found.c_str());
+        }
+    }
+}
+
 TEST(positions_are_read_as_postgresql_writes_them) {
     const struct {
         const char *text;
