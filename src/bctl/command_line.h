@@ -83,6 +83,7 @@ struct CommandLine {
     Tool tool = Tool::bctl;
     bool is_one_word = false; // the command was spelled as "nodes" or "attach", not as "nodes list" or "nodes attach"
     bool help = false;
+    bool full_help = false; // the command `help` was given, which lists everything even at a terminal
     bool version = false;
     std::vector<std::string> arguments;
 
@@ -104,6 +105,9 @@ struct CommandLine {
 // `arguments` begins with the program's name, as argv does. A group alone means its first command.
 CommandResult<CommandLine> parse_command_line(std::span<const char *const> arguments, Tool tool = Tool::bctl);
 
+// Returns the command that `words` name or probably mean, such as "pool list" for "pools", or "". Needs a word.
+std::string nearest_command(std::span<const std::string> words);
+
 // A parameter with its new value, or without one if it returns to the value in the configuration file.
 struct NamedValue {
     std::string name;
@@ -114,5 +118,7 @@ CommandResult<std::vector<NamedValue>> parse_named_values(const CommandLine &lin
 
 // Returns the help for all commands and options, or only for `topic`, such as "nodes" or "nodes promote".
 std::string help_text(std::span<const std::string> topic = {}, Tool tool = Tool::bctl);
+// Returns the help that fits a screen of 80 by 24 characters.
+std::string short_help_text(Tool tool);
 
 } // namespace pgbalancer::bctl

@@ -6,6 +6,7 @@
 #include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
 #include "pgclient/logins.h"
+#include "pgclient/server_text.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -220,8 +221,7 @@ class Forecaster {
     std::string rejections() const {
         std::string text;
         for (const Assessment &assessment : result_.succession.nodes) {
-            text += fmt::format("{}{}: {}", text.empty() ? ": " : "; ",
-                                nodes_[static_cast<size_t>(assessment.node)].name, assessment.reason);
+            text += fmt::format("; {}: {}", nodes_[static_cast<size_t>(assessment.node)].name, assessment.reason);
         }
         return text;
     }
@@ -290,7 +290,7 @@ std::string login_remark(const NodeLogins &logins, bool details) {
             text += result.state == LoginVerdict::refused
                         ? fmt::format("the server refuses the login of {}", user)
                         : fmt::format("the server rejects a query that {} needs", user);
-            text += details ? fmt::format(": {}", result.error.view()) : "";
+            text += details ? ": " + plain_refusal(result.error.view()) : "";
         }
     }
     return text;
