@@ -38,7 +38,7 @@ _database_number = itertools.count(1)
 # Begun first: processes that share the files would wait for the one that got such a file last.
 SLOWEST = ("test_interrupted_waits",
            "test_ordinary_year", "test_failover", "test_recovery", "test_supervisor", "test_switchover", "test_streaming",
-           "test_worker_kill", "test_routing_retry")
+           "test_worker_kill", "test_routing_retry", "test_peers_failover", "test_watchdog", "test_online_upgrade")
 
 
 def pytest_addoption(parser):
