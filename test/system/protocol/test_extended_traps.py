@@ -259,13 +259,10 @@ def test_write_flushed_and_not_yet_synced_is_not_committed(target, same):
 
 
 def test_simple_query_before_sync(target, same):
-    same(
-        target,
-        say(fe.extended("INSERT INTO items VALUES (1)"), fe.query("SELECT count(*) FROM items")),
-        say(fe.sync()),
-        count(),
-        setup=ITEMS,
-    )
+    mixed = say(fe.extended("INSERT INTO items VALUES (1)"), fe.query("SELECT count(*) FROM items")), say(fe.sync())
+    same(target, query("BEGIN"), *mixed, query("COMMIT"), count(), setup=ITEMS)
+    if postgres_major() < 18:  # 18 loses the row, and fails the server process's next statement with XX000
+        same(target, *mixed, count(), setup=ITEMS)
 
 
 def test_simple_query_between_parse_and_bind_forgets_the_unnamed_statement(target, same):
