@@ -208,21 +208,19 @@ ProcessTitle::ProcessTitle(int argc, char **argv) {
     for (int i = 0; i < argc; i++) {
         extend(argv[i]);
     }
+    std::vector<std::string> environment;
     for (char **variable = environ; *variable != nullptr; variable++) {
         extend(*variable);
-        environment_.emplace_back(*variable);
+        environment.emplace_back(*variable);
     }
     size_ = static_cast<size_t>(end - begin_);
-    for (std::string &variable : environment_) {
-        environment_pointers_.push_back(variable.data());
-    }
-    environment_pointers_.push_back(nullptr);
-    environ = environment_pointers_.data();
-}
-
-ProcessTitle::~ProcessTitle() {
-    if (begin_ != nullptr) {
-        clearenv();
+    // The C library keeps its copies until the process ends. They must last, because exit() may read a variable.
+    static char *empty[] = {nullptr};
+    environ = empty;
+    for (const std::string &variable : environment) {
+        if (const size_t equals = variable.find('='); equals != std::string::npos) {
+            setenv(variable.substr(0, equals).c_str(), variable.c_str() + equals + 1, 0);
+        }
     }
 }
 

@@ -41,7 +41,6 @@ Result<StartNotice> become_daemon(bool keeps_directory = false);
 class ProcessTitle {
   public:
     ProcessTitle(int argc, char **argv);
-    ~ProcessTitle(); // clears the environment: its copy is freed, and exit() may still read it
     ProcessTitle(const ProcessTitle &) = delete;
     ProcessTitle &operator=(const ProcessTitle &) = delete;
 
@@ -51,8 +50,6 @@ class ProcessTitle {
   private:
     char *begin_ = nullptr;
     size_t size_ = 0;
-    std::vector<std::string> environment_;
-    std::vector<char *> environment_pointers_;
 };
 
 // ---- Lock files ----

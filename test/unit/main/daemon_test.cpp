@@ -23,7 +23,7 @@ TEST(the_environment_can_be_read_after_the_title_has_ended) {
                 setenv(("VARIABLE" + std::to_string(i)).c_str(), "1", 1);
             }
         }
-        _exit(getenv("NEVER_SET") == nullptr ? 0 : 1);
+        _exit(getenv("NEVER_SET") == nullptr && getenv("BEFORE_MAIN") != nullptr ? 0 : 1);
     }
     int status = -1;
     assert_int_equal(waitpid(child, &status, 0), child);
