@@ -20,7 +20,6 @@ bool is_user_setting(std::string_view name);
 
 class NamedSettings {
   public:
-    bool any() const { return any_; }
     // Whether the boundary will deal with this setting, because a text may have changed it.
     bool covers(std::string_view name) const;
 

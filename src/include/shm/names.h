@@ -62,16 +62,6 @@ constexpr std::string_view name_of(LoginPurpose purpose) {
     return {};
 }
 
-constexpr std::string_view name_of(LoginVerdict state) {
-    switch (state) {
-    case LoginVerdict::unknown: return "unknown";
-    case LoginVerdict::accepted: return "accepted";
-    case LoginVerdict::refused: return "refused";
-    case LoginVerdict::powerless: return "powerless";
-    }
-    return {};
-}
-
 constexpr std::string_view name_of(ConnectionState state) {
     switch (state) {
     case ConnectionState::unused: return "unused";
