@@ -4,6 +4,7 @@
  *   asks, shows     a question whose answer is not, or is, to be seen on a screen
  *   says=TEXT       what is wrong
  *   from=TEXT       refuses others
+ *   user=TEXT       corrects the user's name
  *   hangs           for good
  *   result=NUMBER   the outcome, of pam_acct_mgmt
  */
@@ -32,6 +33,8 @@ int pam_sm_authenticate(pam_handle_t *pam, int flags, int count, const char **ar
             if (pam_get_item(pam, PAM_RHOST, &host) != PAM_SUCCESS || host == NULL || strcmp(host, text) != 0) {
                 return PAM_PERM_DENIED;
             }
+        } else if ((text = value(arguments[i], "user=")) != NULL) {
+            pam_set_item(pam, PAM_USER, text);
         } else if (strcmp(arguments[i], "hangs") == 0) {
             for (;;) {
                 pause();

@@ -64,6 +64,44 @@ def test_a_mapped_user_is_spelled_as_in_the_directory(with_rules, directory, how
     assert 'name is spelled "anna"' in balancer.log_text()
 
 
+def element(tag, content):
+    """A short element in BER, the encoding of LDAP's messages."""
+    return bytes([tag, len(content)]) + content
+
+
+def accept_and_name_the_account(server, code, identity):
+    """Accepts a bind, and answers "Who am I?" (RFC 4532) with this result code and identity."""
+    client = server.accept()
+    for number, tag, result, more in [(1, 0x61, 0, b""), (2, 0x78, code, element(0x8B, identity))]:
+        client.recv(1000)
+        response = element(0x0A, bytes([result])) + element(0x04, b"") * 2 + more
+        client.sendall(element(0x30, element(0x02, bytes([number])) + element(tag, response)))
+
+
+def test_a_mapped_user_of_active_directory_is_spelled_as_its_account(with_rules):
+    """Active Directory takes user@domain instead of a distinguished name, in any case."""
+    success, busy, unwilling = 0, 51, 53
+    with contextlib.ExitStack() as stack:
+        server = SilentServer()
+        stack.callback(server.stop)
+        rule = f'host all all all ldap ldapserver={HOST} ldapport={server.port} ldapsuffix="@example.net"'
+        balancer = with_rules([rule], server_user_map="all:app")
+        for user, code, identity, refusal in [
+            ("Bob", success, b"u:EXAMPLE\\Bob", None),
+            ("Bob", success, b"u:Bob", None),
+            ("bob", success, b"u:EXAMPLE\\Bob", 'name is spelled "Bob"'),
+            ("Bob", success, b"dn:Bob", "could not confirm the spelling"),
+            ("Bob", unwilling, b"u:Bob", "could not confirm the spelling"),
+            ("bob", busy, b"", "could not look up how the user name is spelled"),
+        ]:
+            logged = len(balancer.log_text())
+            answering = threading.Thread(target=accept_and_name_the_account, args=(server, code, identity))
+            answering.start()
+            assert gets_in(balancer, user) == (refusal is None), (user, code, identity)
+            answering.join()
+            assert refusal is None or refusal in balancer.log_text()[logged:]
+
+
 def test_a_role_may_be_spelled_otherwise(cluster, with_rules, directory):
     """As with PostgreSQL, where a user that is not mapped needs a role of exactly that name."""
     balancer = with_rules([f'host all all all ldap ldapserver={HOST} ldapport={directory.port} ldapbasedn="{ROOT_DN}"'])
@@ -82,11 +120,15 @@ def test_a_mapped_user_of_pam_has_one_spelling(with_rules, session_directory):
     source = Path(__file__).parents[2] / "support" / "pam_module.c"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", module, source, "-lpam"], check=True)
     (folder / "postgresql").write_text(f"auth required {module}\naccount required {module}\n")
+    (folder / "corrects").write_text(f"auth required {module} user=Carol\naccount required {module}\n")
     accounts = Path("/etc/passwd").read_text() + "Bob:x:54321:54321::/nonexistent:/bin/false\n"
     program, _ = with_files(session_directory, pgbalancer_binary(), **{"pam.d": folder, "passwd": accounts})
-    balancer = with_rules(["host all anna all reject", "host all all all pam"], server_user_map="all:app", program=program)
+    lines = ["host all anna all reject", "host template1 all all pam pamservice=corrects", "host all all all pam"]
+    balancer = with_rules(lines, server_user_map="all:app", program=program)
     names = ["anna", "Anna", "anna ", FULL_WIDTH_ANNA, "Bob", "carol"]
     assert [name for name in names if gets_in(balancer, name)] == ["Bob", "carol"]
+    assert not gets_in(balancer, "carol", "template1")
+    assert 'name is spelled "Carol"' in balancer.log_text()
 
 
 def agree_to_start_tls(server):

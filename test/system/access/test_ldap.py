@@ -151,6 +151,26 @@ def test_a_user_name_is_escaped_and_an_empty_password_is_refused(by_ldap, direct
         assert client.receive().fields["M"] == "empty password returned by client"
 
 
+def test_an_entry_without_a_name_is_not_tried_as_an_anonymous_login(by_ldap, directory):
+    """The search finds the directory's root entry, whose distinguished name is empty."""
+    balancer = by_ldap([rule(f'ldapurl="ldap://{HOST}:{directory.port}/?objectClass?base"')])
+    assert login_outcome(balancer, "top", "any") == 'LDAP authentication failed for user "top"'
+    assert "the user name or password is empty" in balancer.log_text()
+
+
+def test_wrong_auth_ldap_options_admit_nobody(make_balancer):
+    balancer = make_balancer(client_auth_method="trust")
+    balancer.write_conf(client_auth_method="ldap", auth_ldap_options=f"ldapserver={HOST}")
+    reason = 'auth_ldap_options: authentication method "ldap" requires argument'
+    for command in ("check", "reload"):
+        failed = balancer.command(command)
+        assert failed.returncode == 2 and reason in failed.stderr, failed
+    await_condition(lambda: "no pool_hba.conf entry" in login_outcome(balancer, "app", "app-secret"), what="the login is refused")
+    balancer.stop()
+    with pytest.raises(RuntimeError, match=reason):
+        balancer.start()
+
+
 def authentications(balancer):
     """The processes that ask for somebody."""
     authenticator = [pid for pid in processes.children(balancer.pid) if "authenticator" in processes.command_line(pid)]
@@ -247,6 +267,19 @@ def test_a_lost_directory_fails_the_login_unless_another_answers(by_ldap, direct
         assert "127.0.0.2" in balancer.log_text()
     finally:
         second.stop()
+
+
+def test_a_check_that_outlasts_its_time_limit_fails_the_login(by_ldap, silent):
+    """The LDAP library would wait longer than the worker does."""
+    lines = [rule(prefix(silent.port)), "host all all all trust"]
+    balancer = by_ldap(lines, authentication_timeout="1s", environment={"LDAPTIMEOUT": "50"})
+
+    def times_out():
+        """On a busy machine, authentication_timeout can end the login first."""
+        assert login_outcome(balancer, "app", "app-secret") != "app"
+        return f'timed out waiting for LDAP server "{HOST}", port {silent.port}' in balancer.log_text()
+
+    await_condition(times_out, 30, "the worker gives up the check")
 
 
 def test_a_killed_authenticator_process_fails_only_its_own_login(by_ldap, directory, silent):

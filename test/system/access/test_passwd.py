@@ -2,6 +2,7 @@
 
 import os
 import pty
+import resource
 import subprocess
 
 import pytest
@@ -19,9 +20,9 @@ def balancer(make_balancer):
     return make_balancer(start=False, client_auth_method="scram-sha-256")
 
 
-def passwd(balancer, *arguments, password=b""):
+def passwd(balancer, *arguments, password=b"", **how):
     argv = [balancer.program, "-f", balancer.conf_path, "passwd", *arguments]
-    done = subprocess.run(argv, input=password, capture_output=True, timeout=30)
+    done = subprocess.run(argv, input=password, capture_output=True, timeout=30, **how)
     return done.returncode, (done.stdout + done.stderr).decode()
 
 
@@ -102,6 +103,26 @@ def test_a_refused_change_leaves_the_file_unchanged(balancer, arguments, passwor
     assert reason in passwd(balancer, *arguments, password=password)[1]
     assert balancer.passwd_path.read_bytes() == before
     assert not [name for name in os.listdir(balancer.directory) if name.startswith("pool_passwd.")]
+
+
+def test_a_userlist_of_pgbouncer_is_not_rewritten(balancer):
+    before = b'; written by hand\n"app" "old"\n'
+    balancer.passwd_path.write_bytes(before)
+    code, said = passwd(balancer, "app", password=b"new")
+    assert code == 1 and "cannot change a file in pgbouncer's userlist.txt format" in said
+    assert balancer.passwd_path.read_bytes() == before
+
+
+def test_a_failed_write_leaves_the_old_file_whole(balancer):
+    def limit_file_size():
+        resource.setrlimit(resource.RLIMIT_FSIZE, (10, 10))
+
+    balancer.passwd_path.write_bytes(OTHERS)
+    # The command inherits that Python ignores SIGXFSZ, so its write fails as on a full disk.
+    code, said = passwd(balancer, "app", password=b"new", preexec_fn=limit_file_size, restore_signals=False)
+    assert code == 1 and "File too large" in said
+    assert balancer.passwd_path.read_bytes() == OTHERS
+    assert not list(balancer.directory.glob("pool_passwd.*"))
 
 
 def test_passwd_fails_if_pool_passwd_is_not_set(balancer):

@@ -1,11 +1,13 @@
 """pool_hba.conf is compared with pg_hba.conf: PostgreSQL gets the same text, and both must decide alike."""
 
 import getpass
+import os
 import random
 import re
 import shutil
 import struct
 from contextlib import contextmanager
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -353,6 +355,31 @@ def test_peer_authentication_follows_its_map(cluster, make_balancer, folder):
     assert answer("other", "postgres") == 'Peer authentication failed for user "other"'
     assert answer("app", "template1") == 'Peer authentication failed for user "app"'
     assert f'the operating system user is "{account}"' in balancer.log_text()
+
+
+@pytest.mark.skipif(not may_mount(), reason="takes the right to mount")
+def test_peer_authentication_refuses_an_id_without_a_name(make_balancer, session_directory):
+    path = session_directory.make("unnamed") / "pool_hba.conf"
+    path.write_text("local all all peer map=m\nlocal all all trust\n")
+    path.with_name("pool_ident.conf").write_text("m /.* app\n")
+    others = [line for line in Path("/etc/passwd").read_text().splitlines(True) if line.split(":")[2] != str(os.geteuid())]
+    program, _ = with_files(session_directory, pgbalancer_binary(), passwd="".join(others))
+    balancer = make_balancer(enable_pool_hba="on", pool_hba_file=path, program=program)
+    socket = f"{balancer.socket_directory}/.s.PGSQL.{balancer.port}"
+    assert asked_for(balancer, socket, None, {"user": "app"}) == 'Peer authentication failed for user "app"'
+    assert f"/etc/passwd has no user with ID {os.geteuid()}" in balancer.log_text()
+
+
+def test_a_certificate_rule_without_an_authority_rejects_its_clients(make_balancer, folder, authority):
+    path = folder / "no_authority.conf"
+    path.write_text("hostssl all app all cert\nhostssl all other all trust clientcert=verify-ca\nhost all all all trust\n")
+    certificate, key = authority.sign("server")
+    balancer = make_balancer(enable_pool_hba="on", pool_hba_file=path, ssl="on", ssl_cert=certificate, ssl_key=key)
+    for line, user in enumerate(["app", "other"], 1):
+        certificate, key = authority.sign(user)
+        with pytest.raises(psycopg.OperationalError, match="connection requires a valid client certificate"):
+            balancer.connect(user=user, dbname="postgres", sslmode="require", sslcert=certificate, sslkey=key)
+        assert f"{path}:{line}: this rule rejects every client; set ssl_ca_cert" in balancer.log_text()
 
 
 @pytest.fixture(scope="module")

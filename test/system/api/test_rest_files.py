@@ -50,11 +50,17 @@ def test_a_change_to_a_file_of_no_use_is_refused(guarded, directory):
     certificate, _ = make_certificate(directory, "one")
     _, other_key = make_certificate(directory, "other")
     (directory / "weak").write_text("# verifiers of pg_authid\nold:viewer:md5" + "0" * 32 + "\n")
+    (directory / "twice").write_text(f"chief:viewer:{verifier('rule')}\nchief:admin:{verifier('rule')}\n")
+    (directory / "spaced").write_text(f"the chief:admin:{verifier('rule')}\n")
     before = rest.get("/api/v1/config").json
     for change, reason in [
         ({"rest_api_users_file": "/etc/passwd"}, "/etc/passwd:1: "),
         ({"rest_api_users_file": f"{directory}/none"}, f'cannot read "{directory}/none"'),
         ({"rest_api_users_file": f"{directory}/weak"}, f"{directory}/weak:2: user old needs a SCRAM-SHA-256 verifier"),
+        ({"rest_api_users_file": f"{directory}/twice"}, f"{directory}/twice:2: duplicate name"),
+        ({"rest_api_users_file": f"{directory}/spaced"}, f"{directory}/spaced:1: a name may contain only letters"),
+        ({"rest_api_keys_file": f"{directory}/twice"}, f"{directory}/twice:2: duplicate name"),
+        ({"rest_api_keys_file": f"{directory}/spaced"}, f"{directory}/spaced:1: a name may contain only letters"),
         ({"rest_api_keys_file": "/etc/passwd"}, "/etc/passwd:1: "),
         ({"rest_api_ssl_cert": "/etc/passwd", "rest_api_ssl_key": str(other_key)}, "/etc/passwd: could not load the certificate"),
         ({"rest_api_ssl_cert": str(certificate), "rest_api_ssl_key": str(other_key)}, f"{other_key}: the private key does not match the certificate"),
@@ -64,6 +70,22 @@ def test_a_change_to_a_file_of_no_use_is_refused(guarded, directory):
         assert answer.status == 400 and reason in answer.json["error"], answer.text
     assert rest.get("/api/v1/config").json == before
     assert log_in(rest) == 200
+
+
+def test_a_change_of_keys_does_not_overwrite_an_edited_file(make_balancer, directory):
+    keys = directory / "keys"
+    balancer = make_balancer(rest_api_auth="on", rest_api_secret_key=SECRET, rest_api_keys_file=keys)
+    rest = RestClient(balancer.rest_port, headers=bearer(token()))
+    assert rest.post("/api/v1/auth/keys", {"name": "first", "role": "viewer"}).status == 200
+    edited = keys.read_text().replace("first:", "second:")
+    keys.write_text(edited)
+    refused = rest.post("/api/v1/auth/keys", {"name": "second", "role": "admin"})
+    assert refused.status == 503 and "was added to rest_api_keys_file after the last reload" in refused.json["error"]
+    assert keys.read_text() == edited
+    keys.write_text(edited * 2)
+    for refused in rest.post("/api/v1/auth/keys", {"name": "third", "role": "admin"}), rest.request("DELETE", "/api/v1/auth/keys/first"):
+        assert refused.status == 503 and "duplicate name" in refused.json["error"]
+    assert keys.read_text() == edited * 2
 
 
 def test_check_finds_them(guarded, users):

@@ -54,6 +54,12 @@ def test_any_ignores_the_name_but_needs_a_server_user(make_either):
         console.execute("PAUSE")
 
 
+def test_any_refuses_an_entry_without_a_server_user(make_bouncer):
+    bouncer = make_bouncer("postgres = $server", auth_type="any")
+    assert outcome(bouncer) == "bouncer config error"
+    bouncer.await_log('the method "any" needs a database entry with a user')
+
+
 def test_any_counts_clients_for_the_server_user(make_bouncer):
     bouncer = make_bouncer("postgres = $server user=other", users="other = max_user_client_connections=1", auth_type="any")
     with bouncer.connect(dbname="postgres", user="one"):
@@ -164,6 +170,43 @@ def test_rules_that_pgbouncer_skips_admit_nobody(make_either):
     assert outcome(bouncer, "health") == "health"
 
 
+def test_a_comment_ends_a_rule_and_an_unknown_method_is_skipped(make_either):
+    rules = [
+        "# host all app 0.0.0.0/0 trust",
+        "host all app 0.0.0.0/0 ident",
+        "host all app,other 0.0.0.0/0 reject # it's \"closed,",
+        'host all "no#comment",health 0.0.0.0/0 trust',
+        "host all other 0.0.0.0/0 trust",
+    ]
+    bouncer = make_either(files={"hba.conf": "\n".join(rules) + "\n"}, auth_type="hba", auth_hba_file="$directory/hba.conf")
+    assert [outcome(bouncer, user) for user in ("app", "other", "health")] == ["login rejected", "login rejected", "health"]
+    bouncer.await_log("hba line 2: unsupported method" if bouncer.oracle else "hba.conf:2: unsupported authentication method")
+
+
+def test_a_rule_with_wrong_ldap_options_rejects_its_clients(make_bouncer):
+    files = {"hba.conf": "host all app all ldap ldapserver=127.0.0.1\nhost all all all trust\n"}
+    bouncer = make_bouncer(files=files, auth_type="hba", auth_hba_file="hba.conf")
+    assert [outcome(bouncer, user) for user in ("app", "other")] == ["login rejected", "other"]
+    bouncer.await_log('hba.conf:1: authentication method "ldap" requires argument')
+    bouncer.await_log("the rule rejects its clients")
+
+
+def test_a_wrong_ident_line_or_a_missing_map_admits_nobody(make_bouncer):
+    account = getpass.getuser()
+    files = {
+        "hba.conf": f"local all {account} peer map=missing\nlocal all all peer map=m\n",
+        "ident.conf": f"m {account} app\nm {account} other more\nm {account} health,other\n",
+        "userlist.txt": "".join(f'"{user}" ""\n' for user in (account, "app", "other", "health")),
+    }
+    bouncer = make_bouncer(files=files, auth_type="hba", auth_hba_file="hba.conf", auth_ident_file="ident.conf")
+    assert outcome(bouncer, host=str(bouncer.directory)) == "app"
+    for user in (account, "other", "health"):
+        assert outcome(bouncer, user, host=str(bouncer.directory)) == "unix socket login rejected"
+    bouncer.await_log('hba.conf:1: auth_ident_file has no map "missing"; the line is skipped')
+    for line in (2, 3):
+        bouncer.await_log(f"ident.conf:{line}: expected a map name, a system user name and a user name")
+
+
 def test_peer_follows_the_ident_file(make_bouncer):
     files = {"hba.conf": "local all all peer map=m\n", "ident.conf": f"m {getpass.getuser()} app\nm /.* other\n"}
     bouncer = make_bouncer(files=files, auth_type="hba", auth_hba_file="hba.conf", auth_ident_file="ident.conf")
@@ -217,6 +260,13 @@ def test_auth_dbname_names_an_entry(asking):
     assert outcome(bouncer, dbname="by_console", password="there") == "bouncer config error"
     bouncer.admin("DISABLE here")
     assert outcome(bouncer, dbname="by_here", password=USERS["app"]) == 'authentication database "here" is disabled'
+
+
+def test_an_auth_dbname_without_an_entry_refuses_the_login(make_bouncer):
+    entry = "postgres = $server auth_user=postgres auth_dbname=template1"
+    bouncer = make_bouncer(entry, files={"userlist.txt": '"postgres" "postgres-secret"\n'}, auth_type="md5")
+    assert outcome(bouncer, password=USERS["app"]) == "bouncer config error"
+    bouncer.await_log('authentication database "template1" is not configured')
 
 
 @pytest.mark.parametrize("method, error", [("md5", WRONG_PASSWORD), ("scram-sha-256", "SASL authentication failed")])
@@ -332,9 +382,11 @@ def test_ldap_without_rules(make_bouncer, session_directory):
     directory = Directory(session_directory, [unit("people"), person("app", "in the directory")])
     try:
         options = f'ldapserver=127.0.0.1 ldapport={directory.port} ldapprefix="uid=" ldapsuffix=",ou=people,{ROOT_DN}"'
-        bouncer = make_bouncer(auth_type="ldap", auth_ldap_options=options)
+        bouncer = make_bouncer("asks = $server dbname=postgres auth_user=postgres\n* = $server", auth_type="ldap", auth_ldap_options=options)
         assert outcome(bouncer, password="in the directory") == "app"
         assert outcome(bouncer, password=USERS["app"]) == "LDAP authentication failed"
+        assert outcome(bouncer, dbname="asks", password="in the directory") == "bouncer config error"
+        bouncer.await_log("LDAP and PAM cannot be used for a database entry with an auth_user")
     finally:
         directory.stop()
 
