@@ -101,6 +101,14 @@ TEST(probable_mistakes_cause_a_warning) {
     }
 }
 
+TEST(a_userlist_with_a_line_of_another_form_is_refused) {
+    FileProblems problems;
+    const bool is_read = PasswordFile::parse("\"a\" \"hush\"\nb:TEXThush\n", "f", problems).has_value();
+    const std::string errors = joined(problems.errors);
+    assert_false(is_read);
+    assert_string_equal(errors.c_str(), "f:2: expected \"user\" \"secret\", as in the other lines\n");
+}
+
 TEST(all_errors_are_reported_without_secrets) {
     constexpr char kText[] = "ok:TEXThush\n"
                              "hush\n"

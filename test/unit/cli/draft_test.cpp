@@ -43,6 +43,27 @@ TEST(existing_settings_stay_in_place) {
                         text.c_str());
 }
 
+TEST(only_lines_that_name_the_primary_become_comments) {
+    const std::string first = "# mine\ndatabase_name0 = shop\n";
+    const std::string host = "database_hostname0 = 192.0.2.1 # the old way\n";
+    const std::string port = "database_port0 = 5433\n";
+    const std::string others = "database_name1 = other_port\ndatabase_hostname1 = 192.0.2.1\n\n"
+                               "database_name2 = other_host\ndatabase_hostname2 = 192.0.2.2\ndatabase_port2 = 5433\n"
+                               "database_name3 = two_hosts\ndatabase_hostname3 = '192.0.2.1,192.0.2.2'\n"
+                               "database_port3 = 5433\n";
+    const auto rewritten = [](const std::string &text, uint16_t primary_port) {
+        const auto present = parse_existing_config(kPath, text);
+        return present ? without_plain_server(*present, {.host = "192.0.2.1", .port = primary_port})
+                       : present.error().message;
+    };
+    const std::string text = first + host + port + others;
+    const std::string mark = "# The nodes serve this database instead of: ";
+    assert_string_equal(rewritten(text, 5433).c_str(), (first + mark + host + mark + port + others).c_str());
+    assert_string_equal(rewritten(text, 5434).c_str(), text.c_str());
+    const std::string with_node = text + "backend_hostname0 = 192.0.2.1";
+    assert_string_equal(rewritten(with_node, 5433).c_str(), with_node.c_str());
+}
+
 TEST(errors_are_reported_with_their_lines) {
     const auto present = parse_existing_config(kPath, "port = 6432\nporrt = 1\n");
     assert_false(static_cast<bool>(present));

@@ -146,3 +146,27 @@ TEST(dns_rebinding_is_refused) {
         }
     }
 }
+
+// Lets this many new addresses make one request each. Returns the number of requests that were allowed.
+int allowed_of_crowd(RequestLimiter &limiter, int first, int count, int64_t now_us) {
+    int allowed = 0;
+    for (int i = first; i < first + count; i++) {
+        const std::string address = "10.0." + std::to_string(i / 256) + "." + std::to_string(i % 256);
+        allowed += limiter.allow(*PeerAddress::from_text(address), now_us) ? 1 : 0;
+    }
+    return allowed;
+}
+
+// The limiter remembers 10000 addresses.
+TEST(a_full_limiter_forgets_idle_addresses_first) {
+    constexpr int64_t kLater = 2'000'000; // every bucket is full again
+    const PeerAddress busy = *PeerAddress::from_text(kAway);
+    RequestLimiter limiter(1, 1);
+    assert_int_equal(allowed_of_crowd(limiter, 0, 9999, 0), 9999);
+    assert_true(limiter.allow(busy, kLater));
+    assert_int_equal(allowed_of_crowd(limiter, 10000, 9998, kLater), 9998);
+    assert_false(limiter.allow(busy, kLater));
+    // If no address is idle, the limiter forgets all of them, so that its memory stays bounded.
+    assert_int_equal(allowed_of_crowd(limiter, 20000, 1, kLater), 1);
+    assert_true(limiter.allow(busy, kLater));
+}

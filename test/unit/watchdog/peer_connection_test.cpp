@@ -228,6 +228,72 @@ TEST(other_authorities_are_not_trusted) {
     assert_true(refused);
 }
 
+TEST(a_reload_drops_a_peer_whose_authority_is_no_longer_trusted) {
+    Authority former;
+    Authority present;
+    Pair pair;
+    former.certify(pair.first, "IP:127.0.0.1");
+    former.certify(pair.second, "IP:127.0.0.1");
+    const bool met = pair.meet();
+    pair.second.wd_ssl_ca_cert = present.path("ca");
+    const bool dropped = met && pair.b->network->configure(pair.second) && !pair.b->has(0);
+    const bool refused = pair.loop.until(
+        [&] { return pair.log.count("refused a watchdog connection from 127.0.0.1: the handshake failed") > 0; });
+    assert_true(dropped && refused);
+    assert_int_equal(pair.b->count("connected"), 1);
+}
+
+// Passes bytes between two sessions until the handshake is over. Returns the error of `called`, or an empty text.
+std::string shake_hands(TlsSession &caller, TlsSession &called) {
+    char room[1];
+    for (int flight = 0; flight < 3; flight++) {
+        (void)static_cast<bool>(caller.read(room));
+        called.receive(caller.take_outgoing());
+        if (const auto got = called.read(room); !got) {
+            return got.error().message;
+        }
+        caller.receive(called.take_outgoing());
+    }
+    return {};
+}
+
+std::string verdict(const Config &config, const TlsSession &session) {
+    const Status known = (*PeerCredentials::create(config))->check(session, config.peers[0]);
+    return known ? "accepted" : known.error().message;
+}
+
+TEST(an_open_connection_is_checked_against_the_present_authority) {
+    Authority former;
+    Authority present;
+    Config config = peer_config(1, {1, 2});
+    former.certify(config, "IP:127.0.0.1");
+    const auto credentials = PeerCredentials::create(config);
+    TlsSession caller = (*credentials)->call(1, 0);
+    TlsSession called = (*credentials)->answer();
+    const std::string failure = shake_hands(caller, called);
+    const std::string before = verdict(config, called);
+    config.wd_ssl_ca_cert = present.path("ca");
+    const std::string after = verdict(config, called);
+    assert_string_equal(failure.c_str(), "");
+    assert_string_equal(before.c_str(), "accepted");
+    assert_true(after.starts_with("the peer's certificate is not trusted: "));
+}
+
+TEST(a_caller_without_a_certificate_is_refused) {
+    Authority authority;
+    Config config = peer_config(1, {1, 2});
+    authority.certify(config, "IP:127.0.0.1");
+    const auto credentials = PeerCredentials::create(config);
+    const std::unique_ptr<SSL_CTX, FreeSsl> context(SSL_CTX_new(TLS_client_method()));
+    TlsSession caller(std::unique_ptr<SSL, FreeSsl>(SSL_new(context.get())), std::make_unique<TlsHandshake>());
+    caller.set_client();
+    TlsSession called = (*credentials)->answer();
+    const std::string failure = shake_hands(caller, called);
+    const std::string checked = verdict(config, called);
+    assert_true(failure.find("peer did not return a certificate") != std::string::npos);
+    assert_string_equal(checked.c_str(), "the peer sent no certificate");
+}
+
 TEST(a_replayed_connection_has_no_effect) {
     Pair pair;
     bool good =
