@@ -121,7 +121,7 @@ Result<HbaRule> parse_pgbouncer_rule(const AuthRecord &record, const IdentMaps &
     static constexpr std::string_view kTypes[] = {"local", "host", "hostssl", "hostnossl"}; // as in HbaRule::Connection
     static constexpr HbaMethod kKnown[] = {HbaMethod::reject, HbaMethod::trust,         HbaMethod::password,
                                            HbaMethod::md5,    HbaMethod::scram_sha_256, HbaMethod::peer,
-                                           HbaMethod::cert,   HbaMethod::ldap};
+                                           HbaMethod::cert,   HbaMethod::ldap,          HbaMethod::pam};
     HbaRule rule{.file = record.file, .line = record.line, .text = without_secrets(record.text)};
     const auto *type = std::ranges::find(kTypes, word_at(record, 0));
     if (type == std::end(kTypes)) {
@@ -148,6 +148,9 @@ Result<HbaRule> parse_pgbouncer_rule(const AuthRecord &record, const IdentMaps &
                 fmt::format("{}: {}; the rule rejects its clients", rule.location(), set.error().message));
         }
         return rule;
+    }
+    if (*method == HbaMethod::pam) {
+        rule.external = std::make_shared<const ExternalRule>(PamRule{.service = "pgbouncer"});
     }
     if (word_at(record, at).starts_with("map=")) {
         rule.map = word_at(record, at++).substr(4);

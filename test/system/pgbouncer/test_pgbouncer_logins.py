@@ -382,7 +382,8 @@ def test_ldap_without_rules(make_bouncer, session_directory):
     directory = Directory(session_directory, [unit("people"), person("app", "in the directory")])
     try:
         options = f'ldapserver=127.0.0.1 ldapport={directory.port} ldapprefix="uid=" ldapsuffix=",ou=people,{ROOT_DN}"'
-        bouncer = make_bouncer("asks = $server dbname=postgres auth_user=postgres\n* = $server", auth_type="ldap", auth_ldap_options=options)
+        entries = "asks = $server dbname=postgres auth_user=postgres\n* = $server"
+        bouncer = make_bouncer(entries, auth_type="ldap", auth_ldap_options=options)
         assert outcome(bouncer, password="in the directory") == "app"
         assert outcome(bouncer, password=USERS["app"]) == "LDAP authentication failed"
         assert outcome(bouncer, dbname="asks", password="in the directory") == "bouncer config error"
@@ -392,14 +393,17 @@ def test_ldap_without_rules(make_bouncer, session_directory):
 
 
 @pytest.mark.skipif(not may_mount(), reason="takes the right to mount")
-def test_pam_without_rules_uses_the_service_pgbouncer(make_balancer, session_directory):
+@pytest.mark.parametrize("by_rule", [False, True], ids=["without_rules", "by_a_rule"])
+def test_pam_uses_the_service_pgbouncer(make_balancer, session_directory, by_rule):
     folder = session_directory.make("pam")
     module, source = folder / "module.so", Path(__file__).parents[2] / "support" / "pam_module.c"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", module, source, "-lpam"], check=True)
     (folder / "pam.d").mkdir()
     (folder / "pam.d" / "pgbouncer").write_text(f"auth required {module} password=by-pam asks\naccount required {module}\n")
     program, _ = with_files(session_directory, pgbalancer_binary(), **{"pam.d": folder / "pam.d"})
-    balancer = make_balancer(client_auth_method="pam", program=program)
+    (folder / "hba.conf").write_text("host all app all pam\nhost all all all trust\n")
+    rules = {"pgbouncer_auth": "on", "enable_pool_hba": "on", "pool_hba_file": folder / "hba.conf", "secrets": ["app:TEXTapp-secret"]}
+    balancer = make_balancer(program=program, **rules if by_rule else {"client_auth_method": "pam"})
     assert outcome(balancer, password="by-pam") == "app"
     assert "PAM authentication failed" in outcome(balancer, password=USERS["app"])
 
