@@ -410,8 +410,9 @@ Status Demotion::resume() {
     if (method_ == StopMethod::sql && op_.await(answers, timeout, kDemotionPoll) && role == Role::standby) {
         return promote_over_sql(op_, primary_, timeout);
     }
-    if (method_ == StopMethod::sql &&
-        role == Role::primary) { // not stopped, but would be a standby after its next restart
+    if (method_ == StopMethod::sql && role == Role::primary) {
+        // The server has not stopped. A late script must not stop it now, and its next restart must not demote it.
+        cancel();
         return op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
     if (!op_.await([&] { return answers() && role == Role::primary; }, timeout, kDemotionPoll)) {

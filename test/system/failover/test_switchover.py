@@ -2,13 +2,16 @@
 test_failover_clients.py.
 """
 
+import contextlib
 import os
 import signal
 import threading
+from pathlib import Path
 
 import pytest
 
 from support import frontend, processes
+from support.failover_steps import await_log
 from support.moving_cluster import (
     await_outcome,
     await_writes,
@@ -154,6 +157,41 @@ def test_the_successor_dies_while_the_old_primary_restarts_itself(moving, guard)
     await_writes(balancer)
     await_condition(lambda: sorted(moving.roles()) == ["down", "primary", "standby"], 30)
     moving.await_same_rows("written")
+
+
+def restart_script_of(server) -> int:
+    """The shell that waits in the server's data directory for the order to restart that server."""
+    for entry in Path("/proc").glob("[0-9]*"):
+        pid = int(entry.name)
+        with contextlib.suppress(OSError):
+            if (entry / "cwd").samefile(server.data) and os.getsid(pid) == pid and "pgbalancer.order" in processes.command_line(pid):
+                return pid
+    raise AssertionError("no script is waiting")
+
+
+def test_a_primary_that_did_not_stop_in_time_stays_the_primary(moving, guard):
+    """Neither the late script nor the next restart may make that server a standby."""
+    old, before = moving.primary, pid_in(moving.primary)
+    balancer = guard(switchover_via_sql="on", switchover_drain_timeout="1min")
+    with contextlib.closing(balancer.connect(dbname="postgres")) as delaying:
+        with balancer.connect(dbname="postgres") as first:
+            first.execute("BEGIN; INSERT INTO written VALUES (1)")  # clients are held once this transaction has ended
+            promote(balancer, "1")
+            await_log([balancer], "waiting for old transactions")
+            delaying.execute("BEGIN; INSERT INTO written VALUES (2)")
+            first.execute("COMMIT")
+        await_log([balancer], "waiting for transactions to end")
+        script = await_condition(lambda: restart_script_of(old))
+        with processes.stopped(script):
+            processes.run_as_server_user(["touch", old.data / "standby.signal"])  # the script's first step
+            delaying.execute("COMMIT")
+            outcome = await_outcome(balancer, "switchover")
+    assert outcome.startswith("failed") and "did not restart as a standby" in outcome and "remains the primary" in outcome
+    await_condition(lambda: not processes.is_alive(script), what="the script has ended")
+    assert pid_in(old) == before and not (old.data / "standby.signal").exists()
+    await_writes(balancer)
+    moving.await_roles("primary", "standby", "standby")
+    assert moving.await_same_rows("written") == 3
 
 
 @pytest.mark.long
