@@ -9,6 +9,7 @@ import pytest
 
 from support import frontend, processes
 from support.failover_steps import await_check, await_log, await_states, commit, numbered, restart, saved
+from support.inspection import ctl
 from support.moving_cluster import (
     await_outcome,
     await_successor,
@@ -262,6 +263,26 @@ def fail_over_by_hand(moving) -> None:
     await_condition(lambda: follower.scalar(ROWS) == 1000, 20, "the standby follows")
     end(new, signal.SIGINT)
     old.start()
+
+
+def test_the_old_primary_gets_no_writes_after_a_start_with_an_unreadable_saved_state(moving, guard):
+    old, new, _ = moving.nodes
+    balancer = guard()
+    await_successor(balancer, 1)
+    end(old, signal.SIGINT)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+
+    def meanwhile():
+        state = balancer.directory / "pgbalancer.state"
+        state.write_bytes(state.read_bytes()[:100])
+        old.start()
+
+    restart([balancer], meanwhile)
+    assert "could not read the saved state" in balancer.log_text()
+    await_writes(balancer)
+    await_states([balancer], "quarantined", "up, primary", "up")
+    assert (old.scalar(ROWS), new.scalar(ROWS)) == (0, 2)
 
 
 def test_the_start_waits_for_a_slow_standby_that_shows_a_newer_history(moving, guard):
@@ -624,7 +645,8 @@ def test_a_switchover_goes_back_if_the_primary_crashes_with_a_commit_that_the_st
             processes.send_signal(checkpointer, signal.SIGKILL)
         else:
             end(old)
-    assert "remains the primary" in await_outcome(balancer, "switchover")
+    outcome = await_outcome(balancer, "switchover")
+    assert "remains the primary" in outcome and (means != "sql" or "did not reach WAL position" in outcome), outcome
     assert role_of(old) == "primary" and old.scalar(ROWS) == 1
 
 
@@ -686,6 +708,31 @@ def test_a_restarted_pgbalancer_promotes_no_standby_beside_a_pending_promotion(m
         assert "promoting node 2" not in balancer.log_text()
     await_writes(balancer)
     assert role_of(slow) == "primary" and role_of(other) != "primary"
+
+
+def test_a_request_promotes_no_standby_beside_a_pending_promotion(moving, guard):
+    old, slow, other = moving.nodes
+    slow.set(max_standby_streaming_delay=-1, max_standby_archive_delay=-1)
+    slow.reload()
+    balancer = guard(backend_flag2="DISALLOW_TO_FAILOVER")
+    assert writes(balancer)
+    moving.await_replay()
+    with contextlib.closing(slow.connect()) as report:
+        report.execute("BEGIN; SELECT FROM written")
+        old.query("ALTER TABLE written ADD m int")
+        await_condition(lambda: slow.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 20, "the replay is blocked")
+        await_successor(balancer, 1)
+        end(old, signal.SIGINT)
+        await_condition((slow.data / "promote").exists, 30, "the standby has the request")
+        ctl(balancer, "maintenance", "on")
+        processes.send_signal(int(re.findall(r"failover begins, operation \d+, PID (\d+)", balancer.log_text())[-1]), signal.SIGKILL)
+        await_outcome(balancer, "failover")
+        ctl(balancer, "promote", "2")
+        outcome = await_outcome(balancer, "failover", 2)
+        assert outcome.startswith("failed") and re.search("node 1 .*is already being promoted", outcome), outcome
+        ctl(balancer, "maintenance", "off")
+    await_writes(balancer)
+    assert primary_of(balancer) == 1 and role_of(other) != "primary" and slow.scalar(ROWS) == 2
 
 
 @pytest.mark.parametrize(

@@ -281,6 +281,54 @@ def test_a_switchover_that_has_stopped_the_primary_goes_back_when_it_is_canceled
     assert writes(balancer)
 
 
+def cancel_at(gate, balancer) -> str:
+    """Cancels the operation while its command waits at the gate. Returns the refusal."""
+    gate.await_arrival()
+    with ThreadPoolExecutor() as threads:
+        told = threads.submit(refusal, balancer, "cancel")
+        await_condition(lambda: told.done() or "canceling it" in balancer.log_text())
+        gate.open()
+    return told.result()
+
+
+def test_a_switchover_that_is_promoting_does_not_go_back_when_it_is_canceled(moving, guard, gate):
+    balancer = guard(switchover_via_sql="on", failover_command=f"{gate.command}; {promote_command(moving.nodes[1])}")
+    assert writes(balancer)
+    ctl(balancer, "promote", "1")
+    assert "could no longer be canceled, and has succeeded; node 1 is the primary" in cancel_at(gate, balancer)
+    assert writes(balancer)
+    moving.await_roles("standby", "primary", "standby")
+    assert moving.await_same_rows("written") == 2
+
+
+@pytest.mark.long
+def test_canceling_keeps_an_agreed_promotion_whose_node_may_have_become_a_primary(moving, guards, gate):
+    """That server refuses logins, so its role is unknown."""
+    old, chosen, other = moving.nodes
+    leader = guards(failover_command=f"{gate.command}; {promote_command(chosen)}", backend_weight1=5).balancers[0]
+    rows = moving.await_same_rows("written")
+    end(old, signal.SIGINT)
+    gate.await_arrival()
+    rules = chosen.data / "pg_hba.conf"
+    usual = rules.read_text()
+    with chosen.connect() as admin:
+        rules.write_text("host all all all reject\n" + usual)
+        admin.execute("SELECT pg_reload_conf()")
+
+        def is_refused():
+            admin.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgbalancer health'")
+            return "rejects connection" in leader.log_text()
+
+        await_condition(is_refused, 20, "the health check is refused")
+        assert "has stopped, but the node chosen for promotion may have become a primary" in cancel_at(gate, leader)
+        assert "is unfinished" in refusal(leader, "promote", "2")
+        rules.write_text(usual)
+        admin.execute("SELECT pg_reload_conf()")
+    await_writes(leader)
+    assert primary_of(leader) == 1 and role_of(other) != "primary"
+    assert chosen.scalar("SELECT count(*) FROM written") == rows + 1
+
+
 def test_a_switchover_that_goes_back_starts_no_failover_while_the_health_check_is_late(moving, guard, gate):
     command = f"if [ %a = resume ]; then {gate.command}; fi; {installed('demote_command')}"
     settings = {"failover_command": "false", "health_check_timeout": "1min", "child_response_timeout": 0}

@@ -213,6 +213,25 @@ def test_a_lost_primary_is_more_urgent_than_a_recovery(moving, guard):
     moving.await_roles("down", "primary", "down")
 
 
+def test_a_server_is_not_copied_from_an_address_that_is_local_to_each_machine(moving, guard, cables, tmp_path):
+    """Node 1 seems to be on another machine. There, the primary's address would lead to node 1 itself."""
+    primary, standby, _ = moving.nodes
+    standby.set(listen_addresses="*")
+    standby.restart()
+    source = tmp_path / "source"
+    balancer = guard(
+        backends=[(primary.socket_directory, primary.port), (cables.here(0), standby.port)],
+        cables=cables,
+        allow_trust_remote="on",
+        recovery_command=f"echo %H >{source}",
+    )
+    recover(balancer, 1, "--force")
+    outcome = await_outcome(balancer, "recovery")
+    assert outcome.startswith("failed") and "is local to each machine: set backend_replication_hostname0" in outcome, outcome
+    assert not source.exists()
+    moving.await_roles("primary", "standby", "standby")
+
+
 def test_the_primary_is_not_recovered_nor_is_anything_without_a_command(moving, guard):
     balancer = guard()
     assert "recovery_command" in balancer.command("ctl", "recover", "1").stderr

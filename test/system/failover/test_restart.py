@@ -94,6 +94,19 @@ def test_a_primary_that_does_not_come_back_is_replaced(moving, guard):
     await_writes(balancer)
 
 
+def test_a_primary_that_comes_back_as_a_standby_fails_the_restart(moving, guard):
+    settings = restarting(moving)
+    balancer = guard(**settings | {"restart_command": "touch %D/standby.signal; " + settings["restart_command"]}, startup_grace="1s")
+    assert writes(balancer)
+    ctl(balancer, "restart", "0", "--timeout", "60")
+    outcome = await_outcome(balancer, "restart")
+    assert outcome.startswith("failed") and "was the primary, and has come back as a standby" in outcome, outcome
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+    assert moving.roles().count("primary") == 1
+    assert moving.nodes[primary_of(balancer)].scalar("SELECT count(*) FROM written") == 2
+
+
 @pytest.mark.long
 def test_a_command_that_restarts_nothing_is_reported(moving, guard):
     balancer = guard(restart_command="true")

@@ -12,6 +12,7 @@ import pytest
 
 from support import frontend, processes
 from support.failover_steps import await_log
+from support.inspection import ctl
 from support.moving_cluster import (
     await_outcome,
     await_writes,
@@ -20,6 +21,7 @@ from support.moving_cluster import (
     end,
     installed,
     move_configuration,
+    outcomes,
     pid_in,
     primary_of,
     role_of,
@@ -96,6 +98,19 @@ def test_without_means_to_stop_the_primary_it_takes_force(moving, guard):
     await_writes(balancer)
     assert primary_of(balancer) == 1
     assert moving.nodes[0].scalar("SELECT count(*) FROM written") == before
+
+
+def test_no_standby_is_promoted_beside_a_detached_primary(moving, guard):
+    balancer = guard(switchover_via_sql="on")
+    assert writes(balancer)
+    ctl(balancer, "detach", "0", "--force")
+    for node in ["1"], []:
+        assert "the primary was detached, but may still be running" in refusal(balancer, "promote", *node)
+    ctl(balancer, "attach", "0")
+    await_writes(balancer)
+    assert primary_of(balancer) == 0 and not outcomes(balancer, "failover")
+    moving.await_roles("primary", "standby", "standby")
+    assert moving.await_same_rows("written") == 2
 
 
 def test_a_transaction_that_does_not_end_ends_the_switchover(moving, guard):

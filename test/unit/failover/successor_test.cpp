@@ -431,6 +431,15 @@ TEST(every_answering_standby_is_noted) {
     assert_true(there == std::vector({1, 2}));
 }
 
+// The supervisor judges a request before any standby has been queried.
+TEST(a_request_for_a_quarantined_standby_needs_force) {
+    const NodeFacts node{.node = 1, .status = NodeStatus::quarantined, .role = NodeRole::standby};
+    assert_true(why_not_promotable(node, {.wanted = 1}) == "the node is quarantined");
+    assert_true(why_not_promotable(node, {.wanted = 1, .force = true}).empty());
+    assert_true(why_not_promotable(node, {.is_switchover = true, .wanted = 1, .force = true}) ==
+                "the node is quarantined");
+}
+
 TEST(a_standby_does_not_win_with_wal_from_a_restored_primary) {
     std::vector<NodeFacts> nodes{{.node = 0, .status = NodeStatus::quarantined, .role = NodeRole::primary},
                                  standby(1, kEnd),
