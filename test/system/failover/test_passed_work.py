@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from support import frontend
+from support import frontend, processes
 from support.moving_cluster import await_outcome, restarting
 from support.raw_client import connected
 from support.waiting import await_condition
@@ -57,3 +57,21 @@ def test_a_direct_client_on_the_machine_of_a_member_does_not_shorten_the_timeout
         assert not errors_of(slow)
         outcome = await_outcome(balancer, "switchover")
     assert outcome.startswith("succeeded"), outcome
+
+
+def test_an_open_transaction_with_partly_flushed_wal_does_not_delay_a_switchover(moving, guards):
+    """The WAL writer flushes only whole pages, and a standby cannot replay the record that continues on the next page."""
+    balancer = guards(2, **restarting(moving) | SETTINGS | {"switchover_drain_timeout": "1min"})[0]
+    flushed = "SELECT pg_current_wal_flush_lsn() - '0/0'"
+    (background_writer,) = moving.primary.query("SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0]
+    with connected(moving.primary) as old, connected(balancer) as writer:  # the end of a session's transaction would cause a flush
+        with processes.stopped(background_writer):  # it would flush the rest within 15 s
+            old.rows("BEGIN")
+            begin_switchover(balancer)
+            before = moving.primary.scalar(flushed)
+            writer.rows("BEGIN; SELECT pg_logical_emit_message(true, 'filler', repeat('x', 30000))")
+            await_condition(lambda: moving.primary.scalar(flushed) > before + 16384)
+            old.rows("ROLLBACK")
+            await_condition(lambda: "waiting for transactions to end" in balancer.log_text())
+        writer.rows("COMMIT")
+    assert await_outcome(balancer, "switchover").startswith("succeeded")
