@@ -96,7 +96,7 @@ std::vector<size_t> widest_cells(const std::vector<TableRow> &rows) {
 
 // Returns the width of each column, or 0 if the column has no room. The columns on the left are served first.
 std::vector<size_t> fitted_widths(const std::vector<TableRow> &rows, size_t width) {
-    const std::vector<size_t> wanted = widest_cells(rows);
+    std::vector<size_t> wanted = widest_cells(rows);
     if (width == kAnyWidth) {
         return wanted;
     }

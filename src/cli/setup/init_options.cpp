@@ -63,7 +63,7 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         return Ok{};
     };
     std::vector<ConninfoOption> parts;
-    const auto store_part = [&](std::string keyword) {
+    const auto store_part = [&](const std::string &keyword) {
         return [&, keyword](const std::string &value) -> Status {
             if (keyword == "dbname" && is_conninfo(value)) {
                 return store_connection(value);
