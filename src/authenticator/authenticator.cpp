@@ -7,6 +7,7 @@
 
 #include <csignal>
 #include <list>
+#include <poll.h>
 
 namespace pgbalancer {
 
@@ -23,9 +24,14 @@ class CheckProcess {
     void abandon() const { context_.kill_check(pid_); } // not reaped yet, so the pid cannot have been reused
 
   private:
+    // The event may be for an earlier socket with this number. That socket stays in the epoll set while a newly forked
+    // process has a copy, because the event loop removes it only after it was closed.
     void on_worker_closed(short) {
-        closed_.disarm();
-        abandon();
+        pollfd state{.fd = socket_.get(), .events = POLLRDHUP, .revents = 0};
+        if (poll(&state, 1, 0) > 0) {
+            closed_.disarm();
+            abandon();
+        }
     }
 
     const AuthenticatorContext &context_;
