@@ -20,6 +20,10 @@ const char *const kHelpText =
 
 Usage:
   pgbalancer [-f FILE] init CONNECTION            set up pgbalancer for an existing cluster; see "init --help"
+  pgbalancer init --cluster                       make this machine and its server the first of a site
+  pgbalancer join HOST TOKEN                      add this machine to a site; see "join --help"
+  pgbalancer token [list | revoke ID]             make, list or revoke tokens for "join"
+  pgbalancer remove NAME                          remove a machine from the site; see "remove --help"
   pgbalancer [-f FILE] [-n]                       start pgbalancer
   pgbalancer [-f FILE] stop [-m MODE] [-t SECS]   stop pgbalancer
   pgbalancer [-f FILE] reload                     reload the configuration
@@ -71,6 +75,15 @@ constexpr CommandName kCommandNames[] = {
     {"hba-test", Command::hba_test, true},
     {"import", Command::import, true},
     {"init", Command::init, true},
+    {"join", Command::join, true},
+    {"token", Command::token, true},
+    {"remove", Command::remove, true},
+    {"server-service", Command::server_service, true},
+    {"server-request", Command::server_request, true},
+    {"member-service", Command::member_service, true},
+    {"member-request", Command::member_request, true},
+    {"may-start", Command::may_start, true},
+    {"hand-over", Command::hand_over, true},
     {"upgrade", Command::upgrade, false},
     {kCheckUpgradeCommand, Command::check_upgrade, false},
 };

@@ -28,6 +28,15 @@ enum class Command : uint8_t {
     hba_test,
     run_command, // for systemd, see main/process/subprocess.h
     init,
+    join,
+    token,
+    remove,
+    server_service, // this and the next five are for systemd and pgbalancer-server, see services/README.md
+    server_request,
+    member_service,
+    member_request,
+    may_start,
+    hand_over,
     import,
     version,
     help,
@@ -46,7 +55,7 @@ struct CommandLine {
     bool renew = false;                           // this and the next two are for upgrade
     bool only_check = false;
     bool force = false;
-    std::vector<std::string> arguments; // the words after ctl, passwd, hba-test, import or init
+    std::vector<std::string> arguments; // the words after a command that parses its own arguments
 };
 
 // `arguments` begins with the program's name, as argv does. Has no side effects and prints nothing.

@@ -45,6 +45,17 @@ int run_init(const CommandLine &line);
 int run_import(const CommandLine &line);
 int run_check(const CommandLine &line);
 int run_ctl(const CommandLine &line);
+int run_join(const CommandLine &line);
+int run_token(const CommandLine &line);
+int run_remove(const CommandLine &line);
+int run_may_start(const CommandLine &line);
+int run_hand_over(const CommandLine &line);
+
+// server_service_command.cpp and member_service_command.cpp: each service, and the command that sends it a request.
+int run_server_service(const CommandLine &line);
+int run_server_request(const CommandLine &line);
+int run_member_service(const CommandLine &line);
+int run_member_request(const CommandLine &line);
 
 // A request of `pgbalancer ctl`, which `pgbalancer reload` also sends.
 struct CtlRequest {

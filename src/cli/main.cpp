@@ -35,6 +35,17 @@ int main(int argc, char **argv) {
     case Command::hba_test: return run_hba_test(*line);
     case Command::import: return run_import(*line);
     case Command::run_command: return run_command_service();
+    case Command::join:
+        title.set("join"); // hides the token from ps
+        return run_join(*line);
+    case Command::token: return run_token(*line);
+    case Command::remove: return run_remove(*line);
+    case Command::server_service: return run_server_service(*line);
+    case Command::server_request: return run_server_request(*line);
+    case Command::member_service: return run_member_service(*line);
+    case Command::member_request: return run_member_request(*line);
+    case Command::may_start: return run_may_start(*line);
+    case Command::hand_over: return run_hand_over(*line);
     case Command::init:
         title.set("init"); // hides the arguments from ps: a connection string may contain a password
         return run_init(*line);

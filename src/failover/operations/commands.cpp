@@ -18,6 +18,14 @@ std::string host_of(const BackendConfig *node) { return node == nullptr ? "" : n
 std::string port_of(const BackendConfig *node) { return node == nullptr ? "" : std::to_string(node->port); }
 std::string directory_of(const BackendConfig *node) { return node == nullptr ? "" : node->data_directory; }
 
+// Returns "local" if this pgbalancer runs on the node's machine, the number of another member that does, or else "".
+std::string member_of(const Config &config, const BackendConfig &node) {
+    if (!config.use_watchdog || node.member < 0) {
+        return {};
+    }
+    return node.member == config.pgbalancer_node_id ? "local" : std::to_string(node.member);
+}
+
 // Prefix of the environment variable that carries a placeholder's value. The placeholder's letter is appended.
 constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
@@ -122,6 +130,8 @@ EnvironmentVariables command_environment(const Config &config, const CommandSubj
             {"PGBALANCER_NODE_PORT", port_of(node)},
             {"PGBALANCER_NODE_LISTEN_PORT", node == nullptr ? "" : std::to_string(listen_port)},
             {"PGBALANCER_NODE_DIRECTORY", directory_of(node)},
+            {"PGBALANCER_NODE_MEMBER", node == nullptr ? "" : member_of(config, *node)},
+            {"PGBALANCER_CONFIG_FILE", config.source_path},
             {"PGBALANCER_PRIMARY_NUMBER", primary == nullptr ? "" : number_of(primary)},
             {"PGBALANCER_PRIMARY_HOST", primary == nullptr ? "" : replication_address(*primary).host},
             {"PGBALANCER_PRIMARY_PORT", primary == nullptr ? "" : std::to_string(replication_address(*primary).port)},

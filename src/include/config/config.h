@@ -126,6 +126,7 @@ struct BackendConfig {
     int replication_port = 0;         // 0 = port
     std::string application_name;     // backend_application_nameN, default "serverN"
     std::string data_directory;       // may be empty
+    int member = -1;                  // the number of the pgbalancer on this node's machine; -1 = none
     bool allow_to_failover = true;
     bool always_primary = false;
     bool many_servers = false; // several standbys answer at this address; implies !allow_to_failover
@@ -525,8 +526,10 @@ struct Config {
     int pgbalancer_node_id = -1;   // this pgbalancer's id in `peers`; never -1 with use_watchdog
     std::string wd_authkey;        // shared secret that authenticates peers; empty = use certificates
     std::string wd_former_authkey; // also accepted, while wd_authkey is being changed
-    bool wd_ssl = false;           // peers authenticate with certificates
-    std::string wd_ssl_cert;       // absolute, like the next two
+    uint16_t wd_service_port = 9001;
+    bool guard_primary = false;
+    bool wd_ssl = false;     // peers authenticate with certificates
+    std::string wd_ssl_cert; // absolute, like the next two
     std::string wd_ssl_key;
     std::string wd_ssl_ca_cert;
     int wd_priority = 1;                                // default for peers without wd_priorityN

@@ -1,0 +1,7 @@
+#include "cli/commands.h"
+
+namespace pgbalancer {
+
+int run_remove(const CommandLine &) { return report_error(Error{"this command is not available"}); }
+
+} // namespace pgbalancer

@@ -1,0 +1,8 @@
+#include "cli/commands.h"
+
+namespace pgbalancer {
+
+int run_server_service(const CommandLine &) { return report_error(Error{"this command is not available"}); }
+int run_server_request(const CommandLine &) { return report_error(Error{"this command is not available"}); }
+
+} // namespace pgbalancer
