@@ -223,6 +223,12 @@ enum class RequestKind : uint16_t {
     renew,
     // Answered with `begun` while an upgrade runs, `done` or `conflict` for the last outcome, or else `unknown`.
     show_upgrade,
+    // Uses node. A switchover from that primary, whose machine is shutting down. See Operations::hand_over().
+    hand_over,
+    // With the watchdog: changes a user or an API key on all pgbalancers. A sealed memfd holds the CredentialChange
+    // (restapi/credential_file.h). The answer's message is empty, or says which pgbalancers lack the change.
+    change_credential,
+    share_credentials, // from a supervisor to the leader; see main/requests/shared_credentials.h
 };
 constexpr bool is_about_upgrade(RequestKind kind) {
     return kind >= RequestKind::upgrade && kind <= RequestKind::show_upgrade;

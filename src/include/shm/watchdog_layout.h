@@ -158,6 +158,10 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<int64_t> upgraded_in_term{-1};
     // Written by the supervisor: this instance's own PeerView::gap.
     SeqlockShm<FixedText<200>> gap;
+    // Written by the supervisor: counts its changes of the files of API users and keys.
+    std::atomic<uint64_t> credential_changes{0};
+    // Written by the supervisor: the pgbalancers have different API users or keys.
+    std::atomic<bool> credentials_differ{false};
     CommitNoticeShm commit_notice;
     std::array<PeerVotesShm, kPeerSlots> votes;
     // Each peer's last positions, also after the peer has failed.
