@@ -572,7 +572,7 @@ void WatchdogClient::publish_hold() {
 // Tells the watchdog which revision this instance has applied, and which revision's hold it complies with.
 void WatchdogClient::report_progress() {
     AppliedRevisionBody now = reported_;
-    if (is_in_force()) {
+    if (is_in_force() && !parts_.host.is_fencing()) {
         now.revision = agreed_.revision;
         now.complied = complies() ? agreed_.revision : now.complied;
     }

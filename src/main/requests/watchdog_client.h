@@ -99,6 +99,8 @@ class WatchdogClient {
         virtual std::string outdated() const = 0; // names the processes that could not apply it
         virtual void on_nodes_changed() = 0;
         virtual void check_nodes() = 0;
+        // This member's server may still run as a primary, although another node is to be promoted; see guard_policy.h.
+        virtual bool is_fencing() const { return false; }
 
       protected:
         ~Host() = default;
