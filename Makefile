@@ -38,7 +38,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make install      install to prefix=, below DESTDIR=
 ## make install-pgbouncer     install, and add the name pgbouncer unless another program has it
 ## make uninstall    remove the installed files; configuration and state are kept
-## make deb          build the Debian packages for this machine's release, in build/deb
+## make deb          build the Debian packages for this machine's release, in build/deb; BUILD=build/quick packs that build for tests
 ## make image        build a container image from that package, build/image/pgbalancer-image.tar; needs root
 ## make image-pgbouncer       the same for the image that replaces pgbouncer's, build/image/pgbalancer-pgbouncer-image.tar
 ## make dist         build build/pgbalancer-5.0.0.tar.gz

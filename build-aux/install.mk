@@ -10,6 +10,11 @@ moved_pages := $(addsuffix .md,DEPENDENCIES PROCESS_MODEL TESTING WORKER)
 former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)) $(moved_pages) $(merged_pages) \
     $(merged_pages:%=doc/%))
 
+# Units and drop-ins. debian/rules packages whatever is installed.
+systemd_units := $(patsubst conf/%.in,%,$(wildcard conf/*.service.in conf/*.socket.in conf/*.d/*.conf.in))
+fill_in = sed -e 's,@bindir@,$(bindir),g' -e 's,@sysconfdir@,$(sysconfdir),g' -e 's,@docdir@,$(docdir),g' \
+    -e 's,@SERVICE_TYPE@,$(SERVICE_TYPE),g' -e 's,@SERVICE_USER@,$(SERVICE_USER),g'
+
 .PHONY: install install-pgbouncer install-files uninstall
 install: all install-files
 	install -d $(DESTDIR)$(bindir)
@@ -43,13 +48,10 @@ install-files:
 	install -m 644 $(wildcard conf/container/*.yaml) $(DESTDIR)$(datadir)/pgbalancer/container
 	cd conf && for file in container/chart/*.* container/chart/templates/*; do \
 	    install -D -m 644 $$file $(abspath $(DESTDIR)$(datadir))/pgbalancer/$$file || exit 1; done
-	for file in pgbalancer.init pgbalancer.service pgbalancer-command.socket pgbalancer-command@.service; do \
-	    sed -e 's,@bindir@,$(bindir),g' -e 's,@sysconfdir@,$(sysconfdir),g' -e 's,@docdir@,$(docdir),g' \
-	        -e 's,@SERVICE_TYPE@,$(SERVICE_TYPE),g' -e 's,@SERVICE_USER@,$(SERVICE_USER),g' \
-	        conf/$$file.in > $(BUILD)/$$file || exit 1; done
+	$(fill_in) conf/pgbalancer.init.in > $(BUILD)/pgbalancer.init
 	install -m 755 $(BUILD)/pgbalancer.init $(DESTDIR)$(docdir)
-	install -m 644 $(BUILD)/pgbalancer.service $(BUILD)/pgbalancer-command.socket $(BUILD)/pgbalancer-command@.service \
-	    $(DESTDIR)$(systemdsystemunitdir)
+	for unit in $(systemd_units); do \
+	    $(fill_in) conf/$$unit.in > $(BUILD)/unit && install -D -m 644 $(BUILD)/unit $(DESTDIR)$(systemdsystemunitdir)/$$unit || exit 1; done
 
 # Removes the files that install would write, and directories of pgbalancer's own that are empty then.
 uninstall:

@@ -5,9 +5,15 @@
 dist:
 	@scripts/make-tarball build
 
+# With BUILD=, the packages have the programs of that build, which is much faster.
 deb:
 	@scripts/install-dependencies building build-essential debhelper liblz4-dev
+ifeq ($(BUILD),build)
 	@scripts/make-deb build/deb
+else
+	+@$(submake) all
+	@scripts/make-deb $(BUILD)/deb $(BUILD)/bin
+endif
 
 image: deb
 	@scripts/install-dependencies demo mmdebstrap umoci
