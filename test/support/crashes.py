@@ -50,6 +50,11 @@ def found() -> list[str]:
     return crashes
 
 
+def in_text(log: str) -> list[str]:
+    """Returns the lines of a log that report a crash."""
+    return [line for line in log.splitlines() if any(sign in line for sign in _SIGNS)]
+
+
 def _read_on(watched: _Watch, log: Path) -> str:
     size, begin = log.stat().st_size, watched.read_bytes.get(log, 0)
     if size == begin or not log.is_file():
