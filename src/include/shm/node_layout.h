@@ -158,6 +158,7 @@ struct GivenUpTail {
     NodeNumber writer = kNoNodeNumber; // the node that was the primary on that timeline
     uint64_t lsn = 0;                  // the standby had the WAL up to here at least, so that was not given up
     int64_t time_us = 0; // wall clock time of the promotion: later commits were not given up either; 0 = not known
+    bool is_unacknowledged = false; // see Promotion::is_proven
     bool operator==(const GivenUpTail &) const = default;
 };
 
@@ -177,6 +178,7 @@ struct Promotion {
     uint64_t lsn = 0;                // what the node was last seen to have: its new timeline must not lack that
     bool gives_up_tail = false;      // pgbalancer has accepted the loss of the WAL that the node lacks
     int64_t time_us = 0;             // wall clock time of the choice; 0 = pgbalancer has not chosen the node
+    bool is_proven = false; // by synchronous_mode, no client was told of a commit in the WAL that the node lacks
     bool is_promised() const { return stage == PromotionStage::promised; }
     bool operator==(const Promotion &) const = default;
 };
