@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from support.machines import image
+from support.machines import hand_written, image
 from support.machines.group import Machines
 
 # Includes the time to make the package and the image.
@@ -50,3 +50,19 @@ def machines(no_machines):
 def machine(no_machines):
     """db1 alone."""
     return no_machines.add()[0]
+
+
+@pytest.fixture
+def hand_written_site(machines):
+    """hand_written_site(ssh=True, init_options="", **settings) returns the machines as a watchdog group with a virtual address.
+
+    db1 is the primary, and db2 and db3 are standbys. With `ssh`, commands reach the servers by ssh and sudo. Otherwise they use
+    backend_memberN and the member service. `init_options` are those of `pgbalancer init`, such as "--synchronous --use-slots".
+    """
+
+    def make(**how):
+        hand_written.set_up_replication(machines)
+        hand_written.set_up_group(machines, **how)
+        return machines
+
+    return make

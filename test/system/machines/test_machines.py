@@ -4,6 +4,9 @@ import socket
 
 import pytest
 
+from support.machines.hand_written import set_up_replication
+from support.machines.load import Load
+from support.machines.state import is_complete
 from support.waiting import await_condition
 
 
@@ -48,3 +51,32 @@ def test_a_crash_is_found_in_the_journal(machine):
     assert machine.crashes() == []
     machine.run("pkill -SEGV --newest --parent $(systemctl show --value -p MainPID pgbalancer)")
     await_condition(machine.crashes)
+
+
+def test_the_load_notices_a_second_primary_and_lost_commits(no_machines):
+    db1, db2 = no_machines.add(2, install=False)
+    set_up_replication(no_machines)
+    with Load(no_machines, [db1.address], port=5432) as load:
+        load.await_commits(load.local[:1])
+        load.check_commits()
+        load.check_one_writable_server()
+
+        await_condition(lambda: db2.query("TABLE tags"))
+        db2.query("SELECT pg_promote()")
+        load.await_commits(load.local)
+        with pytest.raises(AssertionError, match="two servers were writable"):
+            load.check_one_writable_server()
+        db1.power_off()
+        with pytest.raises(AssertionError, match="acknowledged commits are lost"):
+            load.check_commits()
+
+
+def test_a_hand_written_site_recovers_a_crashed_primary(hand_written_site):
+    site = hand_written_site(init_options="--synchronous")
+    with Load(site, direct=False) as load:
+        site[0].run(f"pg_ctlcluster {site[0].version} main stop -m immediate")
+        load.await_commits()
+        assert site.primary() is not site[0]
+        load.check_commits()
+        site[0].run(f"systemctl restart {site[0].postgres_unit}")
+        await_condition(lambda: is_complete(site), 90, interval=0.25)
