@@ -28,6 +28,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check-version PG=18   fetch that PostgreSQL and run the system tests with it; needs root and Debian
 ## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
 ## make check-deb            install, upgrade and remove the Debian package in a chroot; needs root and Debian
+## make check-machines       test the package on machines with systemd, in namespaces; needs root and Debian
 ## make check-kernel-tls      test kernel TLS on a user-mode Linux kernel; needs root and Debian
 ## make asan ubsan   run the unit and system tests with a sanitizer
 ## make fuzz         run every fuzz target for FUZZ_SECONDS=10
@@ -47,7 +48,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 BUILD ?= build
 
 # These goals work before anything is installed. Every other goal includes config.mk, and so runs configure.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-machines check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.

@@ -75,9 +75,10 @@ check-simulation: $(filter $(BUILD)/test/simulation/%,$(UNIT_TESTS))
 check-system: $(PROGRAMS)
 	$(pytest) test/system -m "not long" -n $(PYTEST_JOBS) --dist loadfile $(PYTEST_ARGS)
 # Tests that measure time run alone. Exit code 5 means that PYTEST_ARGS has selected no test of that kind.
+# The area machines has a target of its own, check-machines.
 check-system-long: $(PROGRAMS)
-	$(pytest) test/system -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS) || test $$? = 5
-	$(pytest) test/system -m timed $(PYTEST_ARGS) || test $$? = 5
+	$(pytest) test/system --ignore=test/system/machines -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS) || test $$? = 5
+	$(pytest) test/system --ignore=test/system/machines -m timed $(PYTEST_ARGS) || test $$? = 5
 # check-system-long also runs this test, from the version that the test names.
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/watchdog/test_upgrade.py $(PYTEST_ARGS)
@@ -114,6 +115,12 @@ check-deb: deb
 	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/lifecycle build/deb/pgbalancer_*.deb
 	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/replace-pgbouncer build/deb
 	$(if $(FORMER_DEB),scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/upgrade $(FORMER_DEB) build/deb/pgbalancer_*.deb)
+
+# Tests the package on machines with systemd, one test at a time. Needs root, on Debian. With BUILD=, it tests that build's package.
+.PHONY: check-machines
+check-machines: deb
+	@scripts/install-dependencies tests mmdebstrap debian-archive-keyring
+	PGBALANCER_DEB=$$(ls $(BUILD)/deb/pgbalancer_*.deb) $(pytest) test/system/machines -m long $(PYTEST_ARGS)
 
 .PHONY: check-image
 check-image: image image-pgbouncer
@@ -152,8 +159,9 @@ FUZZ_OPTIMISATION ?= -O1
 # "address,undefined" also finds integer overflows, at half the speed.
 FUZZ_SANITIZERS ?= address
 fuzz_directory = build/fuzz$(FUZZ_OPTIMISATION)$(FUZZ_SANITIZERS:address%=%)
-# The code of the child processes, which read untrusted input. The REST API also uses src/failover.
-fuzzed_sources = $(filter-out src/bctl/% src/cli/% src/main/%,$(SOURCES))
+# The code of the child processes, which read untrusted input. The REST API also uses src/failover. The member service reads requests too.
+fuzzed_sources = $(filter-out src/bctl/% src/cli/% src/main/%,$(SOURCES)) \
+    $(filter %/server_request.cpp %/join_tokens.cpp %/join_protocol.cpp %/join_messages.cpp,$(SOURCES))
 fuzz: fuzz-build
 	@scripts/run-fuzzers $(FUZZ_SECONDS) $(fuzz_directory)
 .PHONY: fuzz-build
@@ -236,8 +244,10 @@ stage-hand-over:
 stage-extensions:
 	@scripts/install-dependencies all postgresql-$(installed_postgres)-postgis-3
 	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
-$(areas:%=stage-long-%):
+$(filter-out stage-long-machines,$(areas:%=stage-long-%)):
 	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%)
+stage-long-machines:
+	+@$(MAKE) check-machines
 stage-deb stage-image:
 	+@$(MAKE) $(@:stage-%=check-%)
 stage-fuzz:

@@ -23,6 +23,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import psycopg
 
@@ -122,11 +123,11 @@ class Load:
 
     def __init__(self, machines: Machines, addresses: Iterable[str] = (VIRTUAL_ADDRESS,), *, port: int = 9999, direct: bool = True):
         self._machines = machines
-        self.application = [Writer(f"{address}/{n}", lambda address=address: machines.connect(address, port, **LOGIN, **_TIMEOUTS))
+        self.application = [Writer(f"{address}/{n}", partial(machines.connect, address, port, **LOGIN, **_TIMEOUTS))
                             for address in addresses for n in range(2)]
         servers = list(machines) if direct else []
-        self.direct = [Writer(server.name, lambda server=server: _connect_directly(server), direct=True) for server in servers]
-        self.local = [Writer(server.name, lambda server=server: _connect_directly(server, "-c synchronous_commit=local"), direct=True)
+        self.direct = [Writer(server.name, partial(_connect_directly, server), direct=True) for server in servers]
+        self.local = [Writer(server.name, partial(_connect_directly, server, "-c synchronous_commit=local"), direct=True)
                       for server in servers]
 
     def __enter__(self) -> "Load":
