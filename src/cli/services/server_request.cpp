@@ -207,7 +207,9 @@ Result<int> ask_server_service(std::string_view message, const ServerListener &l
     if (!service) {
         return make_error("{}; see systemctl status pgbalancer-server.socket", service.error().message);
     }
-    if (send(service->get(), message.data(), message.size(), MSG_NOSIGNAL) < 0) {
+    // The service refuses a stranger without reading. That causes EPIPE or ECONNRESET, but its answers still arrive.
+    if (send(service->get(), message.data(), message.size(), MSG_NOSIGNAL) < 0 && errno != EPIPE &&
+        errno != ECONNRESET) {
         return system_error("could not send the request to", server_service_socket());
     }
     std::string packet(kMaxServerMessageBytes, '\0');
@@ -217,6 +219,9 @@ Result<int> ask_server_service(std::string_view message, const ServerListener &l
             continue;
         }
         const ssize_t size = recv(service->get(), packet.data(), packet.size(), 0);
+        if (size < 0 && errno == ECONNRESET) {
+            continue;
+        }
         if (size <= 0) {
             return Error{"the server service has ended without a result: see journalctl -u 'pgbalancer-server@*'"};
         }
