@@ -83,6 +83,7 @@ int Supervisor::run() {
     on_tick();
     waits_timer_.arm<&Supervisor::report_waits>(loop_, 1s, this, true);
     while (!finished_ && loop_.turn()) {
+        guard_.check(stopping_.has_value());
         if (watchdog_) {
             watchdog_->after_turn();
         }

@@ -26,6 +26,7 @@
 #include "main/requests/request_handler.h"
 #include "main/requests/watchdog_client.h"
 #include "main/secret_watch.h"
+#include "main/server_guard.h"
 #include "main/upgrade.h"
 #include "shm/shared_state.h"
 
@@ -125,6 +126,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
     bool is_reloading() const override;
     std::string outdated() const override;
+    bool is_fencing() const override { return guard_.owes_fence(); }
 
     // Nodes
     void check_nodes() override;
@@ -197,6 +199,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
     EventCommand event_command_{parts_.title, config_, shared_};
     SlotKeeper slots_{parts_.title, config_, shared_, nodes_, watch_};
+    ServerGuard guard_{{.loop = loop_, .title = parts_.title, .config = config_, .shared = shared_, .nodes = nodes_}};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     Upgrade upgrade_{loop_, parts_.title, children_, *this};
     ControlServer control_;

@@ -3,6 +3,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/commit_holders.h"
+#include "failover/guard_policy.h"
 #include "failover/operations/steps.h"
 #include "pgclient/server_queries.h"
 
@@ -10,10 +11,78 @@
 #include <atomic>
 #include <list>
 #include <optional>
+#include <utility>
 
 namespace pgbalancer {
 
 namespace {
+
+// ---- guard_primary: waiting until the members have fenced their own servers; see guard_policy.h ----
+
+constexpr std::chrono::milliseconds kFencePoll{5};
+// For a command that must pass through a member which does not answer the watchdog.
+constexpr std::chrono::milliseconds kSilentMemberTime{1500};
+
+// Returns the number of the member that guards the node, or -1.
+int guarding_member(const RunningOperation &op, int node) {
+    const bool is_guarded = op.config.guard_primary && op.needs_permission && node >= 0 && !op.backend(node).removed;
+    return is_guarded ? op.backend(node).member : -1;
+}
+
+WatchdogView read_members(RunningOperation &op) {
+    WatchdogView view;
+    while (!op.shared.watchdog().view.read(view) && !op.reporter.must_stop()) {
+        op.pause(kFencePoll);
+    }
+    return view;
+}
+
+// Waits until no guarded server but the `successor` accepts writes. Call it after the promise is agreed. With a
+// `successor` of -1, it is called before the promise, and waits only for the members that are silent.
+Status await_fences(RunningOperation &op, int successor) {
+    if (!op.config.guard_primary || !op.needs_permission) {
+        return Ok{};
+    }
+    const uint64_t promise = read_members(op).revision;
+    const int64_t began_us = monotonic_now_us();
+    const auto find_unfenced = [&] {
+        const WatchdogView view = read_members(op);
+        for (int node = 0; node < op.node_count(); node++) {
+            const int member = node == successor ? -1 : guarding_member(op, node);
+            if (member < 0 || (successor < 0 && view.peers[member].state == PeerState::alive)) {
+                continue;
+            }
+            const PeerView &peer = view.peers[member];
+            const GuardedMember known{.has_applied = successor >= 0 && peer.revision >= promise,
+                                      .heard_us = peer.heard_us};
+            if (monotonic_now_us() < fenced_from(known, view.since_us, began_us)) {
+                return node;
+            }
+        }
+        return -1;
+    };
+    for (int node = -1, reported = -1; (node = find_unfenced()) >= 0; op.pause(kFencePoll)) {
+        if (op.reporter.must_stop()) {
+            return Error{kStoppedEarly};
+        }
+        if (successor < 0 && op.shared.primary_node() >= 0) {
+            return Error{"the primary is back"};
+        }
+        if (std::exchange(reported, node) != node) {
+            op.reporter.progress(fmt::format("waiting until {} cannot run as a primary", op.name(node)));
+        }
+    }
+    return Ok{};
+}
+
+// The promise comes first, because a member fences its server when it learns of the promise.
+Status promote_after_fences(RunningOperation &op, int node) {
+    if (op.config.guard_primary && op.needs_permission && !op.reporter.await_permission(node)) {
+        return make_error("{} was not promoted: this pgbalancer is no longer the leader", op.name(node));
+    }
+    const Status fenced = await_fences(op, node);
+    return fenced ? promote(op, node) : fenced;
+}
 
 // ---- Fencing: stopping a primary that pgbalancer cannot reach, but that still sends WAL to a standby ----
 
@@ -212,6 +281,11 @@ Result<bool> stop_unreachable_primary(RunningOperation &op, const Receiver &rece
     const std::string primary = op.name(op.lost_primary);
     const std::string alive = fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary,
                                           op.name(receiving.node));
+    const int member = guarding_member(op, op.lost_primary);
+    const bool is_member_silent = member >= 0 && read_members(op).peers[member].state != PeerState::alive;
+    if (member >= 0 && !is_member_silent && !requires_stop(op, receiving)) {
+        return false; // the member stops its server before the promotion, and starts it as a standby afterwards
+    }
     const bool has_moved = leads_elsewhere(op, op.lost_primary); // the command would stop the wrong server
     const bool has_command = !op.config.demote_command.empty() && !has_moved;
     std::string problem = has_moved ? "its address leads to another server" : "demote_command is not set";
@@ -221,7 +295,13 @@ Result<bool> stop_unreachable_primary(RunningOperation &op, const Receiver &rece
         }
         log_at(LogLevel::warning, "{}; stopping the old primary before a standby is promoted", alive);
         op.reporter.progress(20, "stopping " + primary);
-        const auto stopped = op.run_demote_command(successor, "stop");
+        const BackendConfig *old = &op.backend(op.lost_primary);
+        const bool is_brief = is_member_silent && !requires_stop(op, receiving);
+        const auto stopped = op.run({.parameter = "demote_command",
+                                     .text = op.config.demote_command,
+                                     .nodes = {.node = old, .new_primary = &op.backend(successor), .old_primary = old},
+                                     .action = "stop",
+                                     .timeout = is_brief ? kSilentMemberTime : op.config.failover_command_timeout});
         if (stopped) {
             return true;
         }
@@ -549,6 +629,10 @@ int run_failover(RunningOperation &op) {
     if (const Status safe = is_held ? Ok{} : await_late_writers(op, recheck); !safe) {
         return op.reporter.fail(safe.error().message);
     }
+    // Waiting before the survey lets a primary return whose member was only briefly cut off.
+    if (const Status fenced = op.resumes ? Ok{} : await_fences(op, -1); !fenced) {
+        return op.reporter.fail(fenced.error().message);
+    }
     op.reporter.progress(10, "asking the standbys for their WAL positions");
     Succession succession = survey_standbys(op);
     Disconnection disconnection(op);
@@ -568,7 +652,7 @@ int run_failover(RunningOperation &op) {
     }
     if (!succession.find(node)->already_promoted) {
         op.reporter.progress(30, "promoting " + op.name(node));
-        if (Status promoted = promote(op, node); !promoted) {
+        if (Status promoted = promote_after_fences(op, node); !promoted) {
             return op.reporter.fail(promoted.error().message);
         }
     }
