@@ -64,11 +64,12 @@ int run_guard_action(const Config &config, std::string_view name, EnvironmentVar
         }
     };
     const bool starts = name == "start" || name == "resume"; // crash recovery may take any time
-    const Status ended = run_shell_command({.text = expand_command(server_command(server_program_path(), name), {}).text,
-                                            .environment = std::move(variables),
-                                            .timeout = starts ? 0ms : config.failover_command_timeout,
-                                            .on_line = on_line},
-                                           command_service_socket());
+    const Status ended =
+        run_shell_command({.text = expand_command(server_command(server_program_path(), name), {}).text,
+                           .environment = std::move(variables),
+                           .timeout = starts ? 0ms : config.failover_command_timeout,
+                           .on_line = on_line},
+                          command_service_socket());
     if (!ended) {
         log_at(LogLevel::error, "guard_primary: \"{} {}\" {}{}{}", kServerProgram, name, ended.error().message,
                last_line.empty() ? "" : ": ", last_line);
