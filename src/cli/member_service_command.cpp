@@ -1,6 +1,7 @@
 // `pgbalancer member-service`, which systemd starts for each connection to wd_service_port, and
 // `pgbalancer member-request`, with which pgbalancer-server calls it. See services/README.md.
 #include "cli/commands.h"
+#include "cli/machine_removal.h"
 #include "cli/services/member_request.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
@@ -61,7 +62,16 @@ int MemberRequestServer::serve_request(const PeerMessageReader &message) {
     if (const std::string problem = problem_with_caller(); !problem.empty()) {
         return refuse(problem);
     }
-    return refuse("this release of pgbalancer does not know the request");
+    const LinePrinter printer = [this](std::string_view line) { print(visible(line)); };
+    Status done = Error{"this release of pgbalancer does not know the request"};
+    if (message.kind() == kLeaveRequestKind) {
+        log("this machine leaves the site");
+        done = leave_site(config_, printer);
+    } else if (message.kind() == kRemoveRequestKind) {
+        const bool only_plan = message.number<int>("only_plan", 1) != 0;
+        done = remove_machine(config_.source_path, connection_.caller().from, only_plan, printer);
+    }
+    return done ? 0 : refuse(done.error().message);
 }
 
 int MemberRequestServer::serve_server_request(std::string_view text) {
@@ -95,7 +105,7 @@ std::string MemberRequestServer::problem_with_caller() const {
         return fmt::format("the request for member {} has reached member {}", caller.to, config_.pgbalancer_node_id);
     }
     if (std::ranges::count(config_.peers, caller.from, &PeerConfig::id) == 0) {
-        return fmt::format("member {} does not know a member {}", caller.to, caller.from);
+        return fmt::format("member {} says that member {} is not part of the site", caller.to, caller.from);
     }
     return {};
 }
@@ -111,8 +121,8 @@ std::string MemberRequestServer::problem_with_node(const BackendConfig *node) co
 }
 
 int MemberRequestServer::refuse(std::string_view problem) {
-    log(fmt::format("refused: {}", problem));
-    print(visible(problem));
+    log(problem);
+    print(fmt::format("{}{}", kMemberErrorPrefix, visible(problem)));
     return kExitFailed;
 }
 

@@ -1,0 +1,384 @@
+#include "cli/machine_removal.h"
+
+#include "bctl/session.h"
+#include "cli/commands.h"
+#include "common/api_socket.h"
+#include "common/files.h"
+#include "common/peer_messages.h"
+#include "common/text.h"
+#include "failover/commands.h"
+
+#include <algorithm>
+#include <fmt/format.h>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr uint32_t kRemovalDrainSeconds = 10;         // for the transactions on the node
+constexpr std::chrono::seconds kRemovalAgreeTime{30}; // for an election, and for the change of the voters
+constexpr size_t kMembersForFailover = 3;
+
+// Returns the node's name, or else the first part of the host's name.
+std::string name_of_member(const Config &config, const PeerConfig &peer) {
+    if (const BackendConfig *node = node_of_member(config, peer.id)) {
+        return node->application_name;
+    }
+    return PeerAddress::from_text(peer.hostname) ? peer.hostname : peer.hostname.substr(0, peer.hostname.find('.'));
+}
+
+// The running pgbalancer's view of the members.
+class WatchdogMembers {
+  public:
+    explicit WatchdogMembers(Json report) : report_(std::move(report)) {}
+
+    bool has_leader() const { return report_.member("leader_id").integer().has_value(); }
+    std::string_view reason() const { return report_.member("reason").string().value_or(""); }
+    bool votes(int member) const { return find(member).member("votes").boolean() == true; }
+    bool runs(int member) const {
+        const auto status = find(member).member("status").string();
+        return status == "LEADER" || status == "STANDBY" || status == "JOINING";
+    }
+
+  private:
+    Json find(int member) const {
+        for (const Json &peer : report_.member("nodes").elements()) {
+            if (peer.member("node_id").integer() == member) {
+                return peer;
+            }
+        }
+        return {};
+    }
+
+    Json report_;
+};
+
+class MachineRemoval {
+  public:
+    MachineRemoval(const ConfigLoad &load, const PeerConfig &peer, const LinePrinter &print)
+        : config_(*load.config), load_(load), peer_(peer), node_(node_of_member(config_, peer.id)),
+          name_(name_of_member(config_, peer)), print_(print),
+          api_(bctl::Settings{.url = "unix:" + api_socket_path(config_.work_dir)}) {}
+
+    // Refuses what cannot be done, and changes nothing.
+    Status check();
+    void print_plan() const;
+    Status run();
+
+  private:
+    Status find_parameters();
+    Status check_majority(const WatchdogMembers &members) const;
+    Status check_primary();
+    Status ask_to_leave();
+    Status remove_vote();
+    void print_outcome() const;
+    Result<WatchdogMembers> read_members();
+    Status request(const CtlRequest &request) const;
+    std::string unset_lines() const { return fmt::format("{}\n", fmt::join(parameters_, "\n")); }
+
+    const Config &config_;
+    const ConfigLoad &load_;
+    const PeerConfig &peer_;
+    const BackendConfig *node_; // null if the machine has no server
+    std::string name_;
+    const LinePrinter &print_;
+    bctl::ApiClient api_;
+    std::vector<std::string> parameters_; // the overrides that belong to the machine
+    bool is_reachable_ = false;
+};
+
+Status MachineRemoval::check() {
+    if (const Status found = find_parameters(); !found) {
+        return found;
+    }
+    const auto members = read_members();
+    if (!members) {
+        return members.error();
+    }
+    if (const Status kept = check_majority(*members); !kept) {
+        return kept;
+    }
+    if (const Status spared = check_primary(); !spared) {
+        return spared;
+    }
+    const auto connection = MemberConnection::connect_as_member(config_, peer_.id);
+    is_reachable_ = static_cast<bool>(connection);
+    if (!is_reachable_ && members->runs(peer_.id)) {
+        return make_error("{} is running, but cannot be asked to stop: {}. Run \"systemctl disable --now pgbalancer\" "
+                          "there, and try again",
+                          name_, connection.error().message);
+    }
+    return Ok{};
+}
+
+// A parameter belongs to the machine if a configuration without the member and its node does not have it.
+Status MachineRemoval::find_parameters() {
+    Config rest = config_;
+    std::erase_if(rest.peers, [this](const PeerConfig &peer) { return peer.id == peer_.id; });
+    std::erase_if(rest.backends, [this](const BackendConfig &node) { return node.member == peer_.id; });
+    for (const auto &[name, source] : load_.sources.by_name) {
+        if (source.place.empty() || !parameter_value(config_, name) || parameter_value(rest, name)) {
+            continue;
+        }
+        if (source.layer != Layer::override) {
+            return make_error("{} is set in {}, which this command does not edit. For a group that was set up by hand, "
+                              "see \"Remove a member\" in WATCHDOG.md",
+                              name, source.place);
+        }
+        parameters_.push_back(name);
+    }
+    const std::string overrides = merge_overrides(load_.layers.text_of(Layer::override), unset_lines());
+    const ConfigLoad next = load_config_file(config_.source_path, &overrides);
+    const auto error = std::ranges::find(next.problems, ConfigSeverity::error, &ConfigProblem::severity);
+    if (error != next.problems.end()) {
+        return make_error("without {}, the configuration would be invalid: {}", name_, to_string(*error));
+    }
+    if (std::ranges::count(next.config->peers, peer_.id, &PeerConfig::id) > 0) {
+        return make_error("hostname{} is also set in \"{}\"; delete it there on every machine", peer_.id,
+                          config_.source_path);
+    }
+    return Ok{};
+}
+
+Status MachineRemoval::check_majority(const WatchdogMembers &members) const {
+    if (!members.has_leader()) {
+        return make_error("the members have no leader: {}. See \"A majority is lost\" in WATCHDOG.md", members.reason());
+    }
+    std::vector<std::string> missing;
+    for (const PeerConfig &peer : config_.peers) {
+        if (peer.id != peer_.id && !(members.runs(peer.id) && members.votes(peer.id))) {
+            missing.push_back(name_of_member(config_, peer));
+        }
+    }
+    const size_t remaining = config_.peers.size() - 1;
+    if (members.runs(peer_.id) && remaining - missing.size() <= remaining / 2) {
+        return make_error("without {}, only {} of {} members would run, which is no majority. First start or remove {}",
+                          name_, remaining - missing.size(), remaining, fmt::join(missing, " and "));
+    }
+    return Ok{};
+}
+
+Status MachineRemoval::check_primary() {
+    if (node_ == nullptr) {
+        return Ok{};
+    }
+    bool has_primary = false;
+    for (const BackendConfig &node : config_.backends) {
+        const auto state = api_.get(fmt::format("nodes/{}", to_integer(node.id)));
+        if (!state) {
+            return Error{state.error().message};
+        }
+        const bool is_working_primary =
+            state->member("is_primary").boolean() == true && state->member("state").string() == "up";
+        if (is_working_primary && &node == node_) {
+            return make_error("{} has the primary. Run \"bctl switchover\" first", name_);
+        }
+        has_primary = has_primary || is_working_primary;
+    }
+    if (!has_primary) {
+        return make_error("the site has no working primary, so the server on {} may still be needed; see \"bctl why\"",
+                          name_);
+    }
+    return Ok{};
+}
+
+void MachineRemoval::print_plan() const {
+    print_(fmt::format("To remove {} (member {}), pgbalancer will:", name_, peer_.id));
+    if (node_ != nullptr) {
+        print_(fmt::format("  detach node {}, and drop its replication slots", to_integer(node_->id)));
+    }
+    if (is_reachable_) {
+        print_(fmt::format("  stop pgbalancer{} on {}, which ends the connections of its clients",
+                           node_ != nullptr ? " and the standby" : "", name_));
+    }
+    print_(fmt::format("  remove member {} from the watchdog", peer_.id));
+    print_(fmt::format("  unset {} on all members", fmt::join(parameters_, ", ")));
+    print_(is_reachable_ ? "No data is deleted."
+                         : fmt::format("No data is deleted. {} does not answer, so nothing is stopped there.", name_));
+    if (const size_t remaining = config_.peers.size() - 1; remaining < kMembersForFailover) {
+        print_(fmt::format("warning: {}. Until the site has three members again, the loss of one machine stops it",
+                           remaining == 1 ? "only one member remains" : "only two members remain"));
+    }
+    if (node_ != nullptr && config_.backends.size() == 2) {
+        print_("warning: no standby remains");
+    }
+}
+
+Status MachineRemoval::run() {
+    CtlRequest step{};
+    // Nothing promotes a detached node, and the request fails if the node has become the primary meanwhile.
+    if (node_ != nullptr) {
+        step.body.kind = RequestKind::detach;
+        step.body.node = to_integer(node_->id);
+        step.body.seconds = kRemovalDrainSeconds;
+        step.body.wait_until_detached = true;
+        if (const Status detached = request(step); !detached) {
+            return make_error("could not detach node {}: {}", step.body.node, detached.error().message);
+        }
+    }
+    if (const Status left = is_reachable_ ? ask_to_leave() : Ok{}; !left) {
+        return left;
+    }
+    if (const Status removed = remove_vote(); !removed) {
+        return removed;
+    }
+    step = {};
+    step.body.kind = RequestKind::configure;
+    step.text = unset_lines();
+    if (const Status unset = request(step); !unset) {
+        return make_error("could not change the parameters: {}", unset.error().message);
+    }
+    print_outcome();
+    return Ok{};
+}
+
+Status MachineRemoval::ask_to_leave() {
+    auto connection = MemberConnection::connect_as_member(config_, peer_.id);
+    const auto print_its_line = [this](std::string_view line) { print_(fmt::format("{}: {}", name_, line)); };
+    const auto exit_code = connection
+                               ? ask_member(*connection, PeerMessageWriter(kLeaveRequestKind).take(), print_its_line)
+                               : connection.error();
+    if (!exit_code) {
+        return exit_code.error();
+    }
+    return *exit_code == 0 ? Status(Ok{}) : make_error("{} could not stop everything", name_);
+}
+
+// The request fails while the members elect a new leader, or have not noticed the stop. A new leader does not know of
+// an earlier request, so the request is repeated until the vote is gone.
+Status MachineRemoval::remove_vote() {
+    CtlRequest removal{};
+    removal.body.kind = RequestKind::remove_peer;
+    removal.body.node = peer_.id;
+    for (bctl::PollTimer timer(kRemovalAgreeTime);;) {
+        const Status accepted = request(removal);
+        const auto members = read_members();
+        if (accepted && members && members->has_leader() && !members->votes(peer_.id)) {
+            return Ok{};
+        }
+        if (!timer.sleep()) {
+            return make_error("could not remove member {} from the watchdog: {}", peer_.id,
+                              accepted ? "the members have not agreed in time" : accepted.error().message);
+        }
+    }
+}
+
+void MachineRemoval::print_outcome() const {
+    print_(fmt::format("{} is removed.", name_));
+    if (!is_reachable_) {
+        print_(fmt::format("If {} starts again, it takes no writes, but its own clients can read old data. Run "
+                           "\"systemctl disable --now pgbalancer\" there.",
+                           name_));
+    }
+    print_(fmt::format("{} still has {}wd_authkey and the passwords of the site. To change them, see \"Removing a "
+                       "machine\" in CLUSTER.md.",
+                       name_, node_ != nullptr ? "its copy of the data, " : ""));
+}
+
+Result<WatchdogMembers> MachineRemoval::read_members() {
+    const auto report = api_.get("watchdog");
+    if (!report) {
+        return make_error("could not ask pgbalancer on {}: {}", local_host_name(), report.error().message);
+    }
+    return WatchdogMembers(*report);
+}
+
+Status MachineRemoval::request(const CtlRequest &request) const {
+    auto connected = connect_control_socket(config_.work_dir);
+    if (!connected) {
+        return connected.error();
+    }
+    ControlChannel channel(std::move(*connected));
+    const auto message = send_and_receive(channel, request);
+    const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
+    if (!answer) {
+        return message ? Error{"could not understand pgbalancer's answer"} : message.error();
+    }
+    const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
+    return accepted ? Status(Ok{}) : Error{answer->message};
+}
+
+// A standby has nothing to lose in an immediate shutdown.
+Status stop_own_standby(const Config &config, const BackendConfig &node, const LinePrinter &print) {
+    ServerRequest request{.action = ServerAction::fence};
+    for (const auto &[name, value] : command_environment(config, {.node = &node})) {
+        request.values.emplace(name, value); // the service drops what is no part of a request
+    }
+    const auto exit_code = send_server_request(request, {.on_line = print});
+    if (!exit_code || *exit_code != 0) {
+        return make_error("could not stop the standby{}", exit_code ? "" : ": " + exit_code.error().message);
+    }
+    print("the standby has stopped");
+    return Ok{};
+}
+
+} // namespace
+
+Result<int> find_member_by_name(const Config &config, std::string_view name) {
+    if (!config.use_watchdog) {
+        return Error{"this machine is not part of a site"};
+    }
+    std::vector<int> found;
+    std::vector<std::string> known;
+    for (const PeerConfig &peer : config.peers) {
+        const std::string own = name_of_member(config, peer);
+        known.push_back(fmt::format("{} ({})", own, peer.id));
+        if (parse_number<int>(name) == peer.id || equals_ignoring_case(name, own) ||
+            equals_ignoring_case(name, peer.hostname)) {
+            found.push_back(peer.id);
+        }
+    }
+    if (found.size() != 1) {
+        return make_error("the site has {} \"{}\"; its machines are {}",
+                          found.empty() ? "no machine" : "several machines named", printable(name),
+                          fmt::join(known, ", "));
+    }
+    return found[0];
+}
+
+Status remove_machine(const std::string &config_file, int member, bool only_plan, const LinePrinter &print) {
+    const ConfigLoad load = load_config_file(config_file);
+    if (!load.config) {
+        return Error{"the configuration has errors; see \"pgbalancer check\""};
+    }
+    const auto peer = std::ranges::find(load.config->peers, member, &PeerConfig::id);
+    if (peer == load.config->peers.end() || member == load.config->pgbalancer_node_id) {
+        return make_error("the site has no other member {}", member);
+    }
+    MachineRemoval removal(load, *peer, print);
+    if (const Status checked = removal.check(); !checked) {
+        return make_error("{}. Nothing was changed", checked.error().message);
+    }
+    if (only_plan) {
+        removal.print_plan();
+        return Ok{};
+    }
+    const Status done = removal.run();
+    return done ? done : make_error("{}. To finish the removal, run the command again", done.error().message);
+}
+
+Status leave_site(const Config &config, const LinePrinter &print) {
+    const std::string marker = removed_marker_path(config.work_dir);
+    const Status marked = replace_edited_file(marker, "\"pgbalancer remove\" has removed this machine from its site.\n");
+    if (!marked) {
+        return make_error("could not write \"{}\": {}", marker, marked.error().message);
+    }
+    if (const auto tokens = list_join_tokens(config.work_dir)) {
+        for (const JoinToken &token : *tokens) {
+            (void)revoke_join_token(config.work_dir, token.id); // it may have expired meanwhile
+        }
+    }
+    // pgbalancer stops first, so that it does not start the server again.
+    CommandLine stop;
+    stop.command = Command::stop;
+    stop.config_file = config.source_path;
+    stop.stop_mode = ShutDownMode::fast;
+    if (run_stop(stop) != 0) {
+        return Error{"could not stop pgbalancer"};
+    }
+    print("pgbalancer has stopped");
+    const BackendConfig *node = node_of_member(config, config.pgbalancer_node_id);
+    return node != nullptr ? stop_own_standby(config, *node, print) : Ok{};
+}
+
+} // namespace pgbalancer
