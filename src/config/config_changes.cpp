@@ -1,8 +1,10 @@
 // config_changes.cpp: changes to a running configuration. Decides what a reload applies, and edits the text of the
 // overrides file.
+#include "common/passwords.h"
 #include "common/text.h"
 #include "config/config_loader.h"
 #include "config/config_reader.h"
+#include "config/described_changes.h"
 #include "config/parameters.h"
 #include "config/pgbouncer_file.h"
 
@@ -251,7 +253,38 @@ OverrideLines read_override_lines(std::string_view text, OverrideLines lines = {
     return lines;
 }
 
+constexpr std::string_view kDigestComment = "#derived-from ";
+constexpr std::string_view kDescriptionComment = "#description ";
+
+// Returns the rest of the first line that has this beginning.
+std::string_view comment_in(std::string_view changes, std::string_view beginning) {
+    while (!changes.empty()) {
+        if (const std::string_view line = take_until(changes, '\n'); line.starts_with(beginning)) {
+            return line.substr(beginning.size());
+        }
+    }
+    return {};
+}
+
+std::string digest_of_overrides(std::string_view overrides) {
+    const Key digest = sha256(changes_between({}, overrides));
+    return base64_encode(digest.view());
+}
+
 } // namespace
+
+std::string described_changes(std::string_view changes, std::string_view overrides, std::string_view description) {
+    return fmt::format("{}{}\n{}{}\n{}", kDigestComment, digest_of_overrides(overrides), kDescriptionComment,
+                       visible(description), changes);
+}
+
+Status check_overrides_unchanged(std::string_view changes, std::string_view overrides) {
+    const std::string_view digest = comment_in(changes, kDigestComment);
+    return digest.empty() || digest == digest_of_overrides(overrides) ? Status(Ok{})
+                                                                      : Error{std::string(kOverridesHaveChanged)};
+}
+
+std::string_view description_of_changes(std::string_view changes) { return comment_in(changes, kDescriptionComment); }
 
 std::string merge_overrides(std::string_view present, std::string_view changes) {
     std::string text(kHeader);

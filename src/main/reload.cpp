@@ -10,6 +10,7 @@
 #include "common/unique_fd.h"
 #include "config/config.h"
 #include "config/config_loader.h"
+#include "config/described_changes.h"
 #include "config/discovery.h"
 #include "config/packed_config.h"
 #include "ipc/control_channel.h"
@@ -43,6 +44,9 @@ Result<std::string> with_changes(const std::string &path, const std::string &cha
     const auto present = read_file_text(path);
     if (!present) {
         return present.error();
+    }
+    if (const Status unchanged = check_overrides_unchanged(changes, present->value_or("")); !unchanged) {
+        return unchanged.error();
     }
     return merge_overrides(present->value_or(""), changes);
 }
@@ -157,6 +161,7 @@ Result<ReloadResult> reload_configuration(const Config &running, const ConfigLay
         log_at(LogLevel::error,
                "reload: could not open the log file \"{}\"; logging continues to the previous destination", log.file);
     }
+    reloaded->changes = description_of_changes(changes);
     for (const ParameterChange &change : changed_parameters(running, *load.config)) {
         log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: {} changes from \"{}\" to \"{}\"{}",
                change.name, change.from, change.to, change.reloadable ? "" : " only after a restart");

@@ -203,7 +203,7 @@ class WatchdogProcess final : private ControlLoop, private Environment {
     // ---- The disk ----
 
     // An empty file beside the directory, so that it stays when an operator deletes the directory.
-    std::string joined_path() const { return directory_ + ".joined"; }
+    std::string joined_path() const { return joined_marker_path(config_.work_dir); }
 
     std::string read(const char *name) const {
         auto text = read_file_text(fmt::format("{}/{}", directory_, name));

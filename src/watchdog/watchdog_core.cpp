@@ -51,6 +51,7 @@ void WatchdogCore::configure(const Config &config) {
 void WatchdogCore::turn() {
     now_us_ = environment_.now_us();
     has_events_ = false;
+    learn_contacts();
     peers_.expire_silent_peers(now_us_);
     join_.turn(now_us_);
     follow_engine();
@@ -91,11 +92,28 @@ void WatchdogCore::on_message(int peer, std::string_view message) {
         return;
     }
     const PeerMessageReader reader(message);
+    if (reader.kind() == kContactsKind) {
+        contacts_ = peers_[peer].reported.revision > saved_.revision ? message : "";
+        return;
+    }
     const std::optional<RequestBody> request = request_of(reader);
     if (request && is_about_peers(request->kind)) {
         requests_.answer({.ticket = reader.number<uint64_t>("ticket"), .peer = peer, .answer = execute(*request)}, {});
     } else if (!requests_.on_message(peer, reader)) {
         log_at(LogLevel::debug, "pgbalancer {} sent a message that this version does not support", peer);
+    }
+}
+
+// The addresses last until the next reload, which the agreed list of members causes.
+void WatchdogCore::learn_contacts() {
+    if (contacts_.empty()) {
+        return;
+    }
+    const std::string message = std::exchange(contacts_, {});
+    const std::optional<Config> completed = with_contacts(config_, PeerMessageReader(message));
+    if (completed && network_->configure(*completed)) {
+        log_at(LogLevel::notice, "the list of members has changed; using the addresses that another member has sent");
+        configure(*completed);
     }
 }
 
@@ -677,6 +695,10 @@ void WatchdogCore::send_heartbeats() {
         heartbeat.granted_us = mandate_.granted(i);
         heartbeat.silence_us = peers_.is_alive(i, now_us_) ? commit_notice_.promise_to(i, now_us_) : 0;
         network_->send(i, heartbeat.text());
+        const bool lags = peer.reported.revision < saved_.revision && own_.in_force >= saved_.revision;
+        if (const std::string contacts = all && lags ? contacts_message(config_) : ""; !contacts.empty()) {
+            network_->send(i, contacts);
+        }
     }
     answers_due_ = 0;
 }

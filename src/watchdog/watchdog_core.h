@@ -98,6 +98,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     void on_failure(const Error &why) override;
 
     void on_heartbeat(int peer, PeerHeartbeat heartbeat);
+    void learn_contacts();
     static bool is_about_peers(RequestKind kind);
     bool knows(int peer) const;
     AnswerBody execute(const RequestBody &request);
@@ -142,6 +143,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     std::string why_cannot_follow() const;
 
     Config config_;
+    std::string contacts_; // a contacts_message() that waits for the next turn
     SharedState &shared_;
     WatchdogShm &shm_;
     Environment &environment_;

@@ -22,6 +22,9 @@ struct WatchdogContext {
     std::vector<int> worker_wakeups = {};
 };
 
+// While this file exists, a pgbalancer with an empty watchdog directory founds no cluster unless it reaches all peers.
+inline std::string joined_marker_path(const std::string &work_dir) { return work_dir + "/watchdog.joined"; }
+
 // Returns the process's exit code. This function does not exist in a build without C-Raft: guard the call with `if
 // constexpr (PGBALANCER_HAS_WATCHDOG)` (config.h).
 int run_watchdog(WatchdogContext context);

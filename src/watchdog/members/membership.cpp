@@ -152,6 +152,40 @@ MemberChange next_change(int self, std::span<const Consensus::Member> members, c
     return {.step = MemberStep::none, .member = 0, .voters = voters};
 }
 
+std::string contacts_message(const Config &config) {
+    if (std::ranges::none_of(config.backends, [](const BackendConfig &node) { return node.member >= 0; })) {
+        return {};
+    }
+    PeerMessageWriter writer(kContactsKind);
+    for (const PeerConfig &peer : config.peers) {
+        writer.put(fmt::format("host_{}", peer.id), peer.hostname).put(fmt::format("port_{}", peer.id), peer.wd_port);
+    }
+    return writer.take();
+}
+
+std::optional<Config> with_contacts(const Config &config, const PeerMessageReader &message) {
+    std::vector<PeerConfig> peers = config.peers;
+    for (int number = 0; number < kMaxPeers; number++) {
+        const std::string host = message.text(fmt::format("host_{}", number));
+        const auto port = message.number<uint16_t>(fmt::format("port_{}", number));
+        if (number == config.pgbalancer_node_id || host.empty() || port == 0) {
+            continue;
+        }
+        auto peer = std::ranges::lower_bound(peers, number, {}, &PeerConfig::id);
+        if (peer == peers.end() || peer->id != number) {
+            peer = peers.insert(peer, {.id = number, .hostname = {}});
+        }
+        peer->hostname = host;
+        peer->wd_port = port;
+    }
+    if (peers == config.peers) {
+        return std::nullopt;
+    }
+    Config completed = config;
+    completed.peers = std::move(peers);
+    return completed;
+}
+
 void StaleLogDetector::update(uint64_t useless, int64_t now_us) {
     constexpr int64_t kPeriodUs = 100'000;
     if (useless == 0 || useless < useless_) {
@@ -245,10 +279,11 @@ void PeerJoin::form(int64_t now_us) {
     if (missing != 0 && has_joined_ && choose_founder(peers.configured(), founders) >= 0) {
         founder_ = -1;
         awaits_missing_ = true;
-        obstacle_ = fmt::format("this pgbalancer has lost its watchdog directory, and pgbalancer {0} may still run the "
-                                "former watchdog cluster. Start or reconnect it; if it is switched off permanently, "
-                                "run \"bctl watchdog remove {0} --force\"",
-                                std::countr_zero(missing));
+        obstacle_ =
+            fmt::format("the watchdog directory of this pgbalancer is empty, and pgbalancer {0} may still run the "
+                        "former watchdog cluster. Start or reconnect it; if it is switched off permanently, "
+                        "run \"bctl watchdog remove {0} --force\"",
+                        std::countr_zero(missing));
         return;
     }
     // Keep the choice for a while: a vote that moved quickly between peers could found two clusters.

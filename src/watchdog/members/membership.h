@@ -3,6 +3,7 @@
 #pragma once
 
 #include "common/log.h"
+#include "common/peer_messages.h"
 #include "common/result.h"
 #include "ipc/control_channel.h"
 #include "watchdog/consensus/consensus.h"
@@ -131,6 +132,18 @@ MemberChange next_change(int self, std::span<const Consensus::Member> members, c
 
 Voters voters_among(std::span<const Consensus::Member> members);
 
+// ---- Members that joined during an absence ----
+//
+// In a site, the list of members is itself part of the agreed state, which only the leader sends. A member that was
+// down may lack the leader's address. So every member sends its list to a peer that has an older revision. Pure.
+
+inline constexpr std::string_view kContactsKind = "contacts";
+
+// Returns an empty string outside a site: the members of a hand-written group may know each other by different names.
+std::string contacts_message(const Config &config);
+// Returns `config` with the other members' addresses from that message, or nullopt if it has them already.
+std::optional<Config> with_contacts(const Config &config, const PeerMessageReader &message);
+
 // ---- A directory that was restored from an older copy ----
 
 // Detects that this member's log is an old copy. A leader relies on the entries that a member has acknowledged, so a
@@ -165,7 +178,8 @@ bool can_rejoin(int self, Voters voters, Voters current);
 // one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
 //
 // If a member's watchdog directory is deleted, its cluster may still operate among the peers that it cannot reach. So a
-// former member (Environment::save_joined()) chooses a founder only when it reaches all peers. If its whole work_dir
+// former member (Environment::save_joined()) chooses a founder only when it reaches all peers. So does a machine that
+// `pgbalancer join` has added. If its whole work_dir
 // is lost, a second cluster can arise; is_outranked() then stops one of the two.
 
 class PeerJoin {
