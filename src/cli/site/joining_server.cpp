@@ -1,0 +1,399 @@
+#include "cli/site/joining_server.h"
+
+#include "cli/setup/server_info.h"
+#include "cli/site/site_survey.h"
+#include "common/files.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "config.h"
+#include "config/config_reader.h"
+
+#include <algorithm>
+#include <clocale>
+#include <filesystem>
+#include <pwd.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr const char *kServerAccount = "postgres";
+constexpr const char *kAlteredFile = "postgresql.auto.conf";
+// PostgreSQL gives lower object identifiers only during initdb.
+constexpr uint32_t kFirstUserOid = 16384;
+
+// These name a server's own files and addresses, or belong to its role.
+constexpr std::string_view kOwnSettings[] = {"cluster_name",
+                                             "data_directory",
+                                             "external_pid_file",
+                                             "hba_file",
+                                             "ident_file",
+                                             "listen_addresses",
+                                             "port",
+                                             "stats_temp_directory",
+                                             "primary_conninfo",
+                                             "primary_slot_name",
+                                             "promote_trigger_file",
+                                             "synchronous_standby_names"};
+
+bool path_exists(const std::string &path) { return access(path.c_str(), F_OK) == 0; }
+
+std::string server_program(const std::string &version, const char *program) {
+    return fmt::format("/usr/lib/postgresql/{}/bin/{}", version, program);
+}
+
+// Returns the names in a directory, except those that a recovery accepts in an empty data directory.
+std::vector<std::string> data_entries(const std::string &directory) {
+    std::vector<std::string> names;
+    std::error_code error;
+    for (const auto &entry : std::filesystem::directory_iterator(directory, error)) {
+        const std::string name = entry.path().filename();
+        if (name != "lost+found" && name != "pgbalancer.new" && name != kAlteredFile) {
+            names.push_back(name);
+        }
+    }
+    return names;
+}
+
+std::string control_value(std::string_view output, std::string_view label) {
+    while (!output.empty()) {
+        std::string_view line = take_until(output, '\n');
+        if (take_until(line, ':') == label) {
+            return std::string(trimmed(line));
+        }
+    }
+    return {};
+}
+
+// pg_control counts the objects that were ever created, but only up to the last checkpoint.
+LocalCluster inspect_local_cluster(const DebianCluster &cluster) {
+    if (data_entries(cluster.data_directory).empty()) {
+        return {.cluster = cluster, .content = ClusterContent::empty};
+    }
+    const auto read_control = [&] {
+        const auto output =
+            program_output({server_program(cluster.version, "pg_controldata"), "-D", cluster.data_directory});
+        return output ? *output : "";
+    };
+    const auto has_objects = [](const std::string &control) {
+        return number_or_zero<uint32_t>(control_value(control, "Latest checkpoint's NextOID")) >= kFirstUserOid;
+    };
+    std::string control = read_control();
+    bool is_current = control_value(control, "Database cluster state") == "shut down";
+    if (cluster.is_running && !cluster.is_standby && !has_objects(control)) {
+        is_current = static_cast<bool>(program_output_as(
+            cluster.owner, {"psql", "--cluster", cluster.label(), "-Xw", "-d", "template1", "-c", "CHECKPOINT"}));
+        control = read_control();
+    }
+    return {.cluster = cluster,
+            .content = has_objects(control) || cluster.is_standby ? ClusterContent::used
+                       : is_current && !control.empty()           ? ClusterContent::unused
+                                                                  : ClusterContent::unknown,
+            .system_identifier = control_value(control, "Database system identifier")};
+}
+
+bool has_locale(const std::string &name) {
+    const locale_t locale = newlocale(LC_ALL_MASK, name.c_str(), nullptr);
+    if (locale != nullptr) {
+        freelocale(locale);
+    }
+    return locale != nullptr;
+}
+
+bool has_library(const std::string &version, std::string_view name) {
+    name.remove_prefix(name.starts_with("$libdir/") ? std::string_view("$libdir/").size() : 0);
+    const std::string path = std::filesystem::path("/usr/lib/postgresql") / version / "lib" / name;
+    return path_exists(path) || path_exists(path + ".so");
+}
+
+template <class Test> std::vector<std::string> those_without(std::vector<std::string> names, Test is_present) {
+    std::erase_if(names, is_present);
+    return names;
+}
+
+std::string own_collation_version() {
+    std::array<char, 64> text{};
+    confstr(_CS_GNU_LIBC_VERSION, text.data(), text.size());
+    std::string_view version = text.data(); // "glibc 2.36"
+    take_until(version, ' ');
+    return std::string(version);
+}
+
+Result<CopyTarget> copy_target(const std::string &path, int64_t bytes) {
+    std::filesystem::path existing = path;
+    while (!path_exists(existing) && existing.has_relative_path()) {
+        existing = existing.parent_path();
+    }
+    struct stat status {};
+    struct statvfs room {};
+    if (stat(existing.c_str(), &status) != 0 || statvfs(existing.c_str(), &room) != 0) {
+        return system_error("could not examine", existing);
+    }
+    return CopyTarget{path, bytes, status.st_dev, static_cast<int64_t>(room.f_bavail * room.f_frsize)};
+}
+
+// The site names these paths, so the user must have made the directories.
+Status check_tablespace_directory(const std::string &location) {
+    struct stat status {};
+    const passwd *owner = getpwnam(kServerAccount);
+    if (stat(location.c_str(), &status) != 0 || !S_ISDIR(status.st_mode) || owner == nullptr ||
+        status.st_uid != owner->pw_uid || !data_entries(location).empty()) {
+        return make_error("the primary has a tablespace in \"{}\": make an empty directory there, owned by {}",
+                          location, kServerAccount);
+    }
+    return Ok{};
+}
+
+Result<std::optional<DebianCluster>> find_planned_cluster(const JoinPlan &plan) {
+    auto clusters = list_debian_clusters();
+    if (!clusters) {
+        return clusters.error();
+    }
+    for (DebianCluster &cluster : *clusters) {
+        if (cluster.version == plan.version && cluster.name == plan.cluster_name) {
+            cluster.owner = getpwnam(cluster.owner.c_str()) != nullptr ? cluster.owner : kServerAccount;
+            return std::optional(cluster);
+        }
+    }
+    return std::optional<DebianCluster>();
+}
+
+Status status_of_program(const Result<std::string> &output) { return output ? Status(Ok{}) : output.error(); }
+
+// A server may also run outside its unit.
+Status stop_cluster(DebianCluster &cluster) {
+    const Status stopped = status_of_program(program_output({"systemctl", "stop", cluster.unit()}));
+    const auto control = [&](const char *action) {
+        return program_output({"pg_ctlcluster", "--skip-systemctl-redirect", cluster.version, cluster.name, action});
+    };
+    cluster.is_running = false;
+    return stopped && control("status") ? status_of_program(control("stop")) : stopped;
+}
+
+// Moves the contents, because the data directory may be a mount point. PG_VERSION goes first, so a later run can tell
+// that the rest belongs to an unused cluster.
+Status move_unused_cluster(const DebianCluster &cluster, const std::string &aside) {
+    const std::string version_file = cluster.data_directory + "/PG_VERSION";
+    const bool has_begun = path_exists(aside + "/PG_VERSION") && !path_exists(version_file);
+    const ClusterContent content = has_begun ? ClusterContent::unused : inspect_local_cluster(cluster).content;
+    if (content != ClusterContent::unused) {
+        return content == ClusterContent::empty
+                   ? status_of_program(
+                         program_output_as(cluster.owner, {"mkdir", "-p", "-m", "700", cluster.data_directory}))
+                   : make_error("the cluster {} is no longer unused; it is stopped now, and otherwise unchanged",
+                                cluster.label());
+    }
+    std::vector<std::vector<std::string>> programs;
+    if (!has_begun) {
+        programs = {{"mkdir", "-p", "-m", "700", aside},
+                    {"cp", "-RT", cluster.config_directory(), aside + "/configuration"},
+                    {"mv", "-t", aside, version_file}};
+    }
+    programs.push_back({"find", cluster.data_directory + "/", "-mindepth", "1", "-maxdepth", "1", "!", "-name",
+                        "lost+found", "-exec", "mv", "-t", aside, "{}", "+"});
+    for (const auto &words : programs) {
+        if (const auto done = program_output_as(cluster.owner, words); !done) {
+            return done.error();
+        }
+    }
+    return Ok{};
+}
+
+template <class Test> std::string without_settings(std::string_view text, Test is_dropped) {
+    std::string kept;
+    while (!text.empty()) {
+        const std::string_view line = take_until(text, '\n');
+        const std::string_view setting = trimmed(line);
+        if (!is_dropped(lower_case(setting.substr(0, setting.find_first_of(" \t='"))))) {
+            kept.append(line).append("\n");
+        }
+    }
+    return kept;
+}
+
+Status write_cluster_file(const DebianCluster &cluster, const std::string &path, std::string_view text, mode_t mode) {
+    const passwd *owner = getpwnam(cluster.owner.c_str());
+    const ScopedAccount account(owner->pw_uid, owner->pw_gid);
+    std::error_code error; // ignored: the next call then fails, too
+    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
+    if (const Status written = replace_edited_file(path, text); !written) {
+        return make_error("could not write \"{}\": {}", path, written.error().message);
+    }
+    return chmod(path.c_str(), mode) == 0 ? Status(Ok{}) : system_error("could not change the mode of", path);
+}
+
+std::vector<ServerSetting> essential_settings(const JoinRecord &record) {
+    std::vector<ServerSetting> settings = record.admission.server.essential;
+    for (ServerSetting &setting : settings) {
+        if (setting.name == "listen_addresses") {
+            setting.value = listen_addresses_like(setting.value, record.own_address);
+        }
+    }
+    return settings;
+}
+
+Status write_cluster_files(const DebianCluster &cluster, const JoinRecord &record) {
+    const ServerFiles &server = record.admission.server;
+    const std::string directory = cluster.config_directory() + "/";
+    std::vector<ServerSetting> own = essential_settings(record);
+    std::erase_if(own, [](const ServerSetting &setting) { return setting.name != "listen_addresses"; });
+    own.insert(own.end(),
+               {{"port", std::to_string(record.plan.port)},
+                {"cluster_name", cluster.label()},
+                {"data_directory", cluster.data_directory},
+                {"external_pid_file", fmt::format("/var/run/postgresql/{}-{}.pid", cluster.version, cluster.name)}});
+    for (const ServerSetting &setting : server.file_names) {
+        own.push_back({setting.name, directory + setting.value});
+    }
+    for (const SiteFile &file : server.files) {
+        const auto named = std::ranges::find(server.file_names, file.name, &ServerSetting::value);
+        const bool has_settings = named == server.file_names.end() && file.name != "environment";
+        std::string text = has_settings ? without_own_settings(file.text) : file.text;
+        text = file.name == "postgresql.conf" ? with_server_settings(text, own) : text;
+        // Debian's programs read the settings as any user.
+        const mode_t mode = has_settings                                                        ? 0644
+                            : named != server.file_names.end() && named->name == "ssl_key_file" ? 0600
+                                                                                                : 0640;
+        if (Status written = write_cluster_file(cluster, directory + file.name, text, mode); !written) {
+            return written;
+        }
+    }
+    const std::string altered = without_settings(without_own_settings(server.altered), [&](const std::string &name) {
+        return std::ranges::count(server.file_names, name, &ServerSetting::name) > 0;
+    });
+    return write_cluster_file(cluster, cluster.data_directory + "/" + kAlteredFile, altered, 0600);
+}
+
+} // namespace
+
+Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, const std::string &name, bool has_server) {
+    const PrimaryDescription &primary = site.primary;
+    JoiningMachine machine{.name = name, .release = PGBALANCER_VERSION};
+    for (const ListedMachine &listed : site.machines) {
+        if (listed.name != name && addresses_of_host(listed.host).empty()) {
+            machine.unknown_hosts.push_back(listed.host);
+        }
+    }
+    machine.missing_files = those_without(site.needed_files, path_exists);
+    std::error_code error;
+    for (const auto &entry : std::filesystem::directory_iterator("/usr/lib/postgresql", error)) {
+        if (path_exists(entry.path() / "bin/postgres")) {
+            machine.versions.push_back(entry.path().filename());
+        }
+    }
+    if (!has_server || machine.versions.empty()) {
+        return machine;
+    }
+    const auto clusters = list_debian_clusters();
+    if (!clusters) {
+        return clusters.error();
+    }
+    for (const DebianCluster &cluster : *clusters) {
+        machine.clusters.push_back(cluster.version == primary.version ? inspect_local_cluster(cluster)
+                                                                      : LocalCluster{cluster});
+    }
+    machine.collation_version = own_collation_version();
+    machine.missing_locales = those_without(primary.locales, has_locale);
+    machine.missing_extensions = those_without(primary.extensions, [&](const std::string &extension) {
+        return path_exists(fmt::format("/usr/share/postgresql/{}/extension/{}.control", primary.version, extension));
+    });
+    machine.missing_libraries =
+        those_without(primary.libraries, [&](const std::string &one) { return has_library(primary.version, one); });
+    machine.missing_server_files = those_without(primary.needed_files, path_exists);
+    return machine;
+}
+
+Status check_server_plan(const JoinDecision &decision, const PrimaryDescription &primary) {
+    const JoinPlan &plan = decision.plan;
+    if (plan.server != ServerPlan::copy) {
+        return Ok{};
+    }
+    if (!decision.has_cluster && !data_entries(plan.data_directory).empty()) {
+        return make_error("\"{}\" is not empty: choose another directory with --data-directory", plan.data_directory);
+    }
+    const auto cluster = find_planned_cluster(plan);
+    const bool has_port = cluster && *cluster && (*cluster)->is_running && (*cluster)->port == plan.port;
+    if (!has_port && !listen_tcp(plan.port, "*")) {
+        return make_error("port {} is in use: choose another port for the standby with --port", plan.port);
+    }
+    std::vector<CopyTarget> targets;
+    for (const SiteTablespace &tablespace : primary.tablespaces) {
+        const bool is_inside = tablespace.location.empty();
+        const Status usable = is_inside ? Ok{} : check_tablespace_directory(tablespace.location);
+        const auto target = usable
+                                ? copy_target(is_inside ? plan.data_directory : tablespace.location, tablespace.bytes)
+                                : usable.error();
+        if (!target) {
+            return target.error();
+        }
+        targets.push_back(*target);
+    }
+    return check_copy_room(targets);
+}
+
+Status prepare_empty_cluster(const JoinRecord &record) {
+    const JoinPlan &plan = record.plan;
+    auto cluster = find_planned_cluster(plan);
+    const bool is_new = cluster && !*cluster;
+    if (is_new) {
+        const auto created =
+            program_output({"pg_createcluster", "--start-conf=auto", fmt::format("--port={}", plan.port),
+                            "--datadir=" + plan.data_directory, plan.version, plan.cluster_name, "--", "--no-sync"});
+        cluster = created ? find_planned_cluster(plan) : created.error();
+    }
+    if (!cluster || !*cluster) {
+        return cluster ? Error{"pg_lsclusters does not list the new cluster"} : cluster.error();
+    }
+    Status done = stop_cluster(**cluster);
+    done = done ? move_unused_cluster(**cluster, record.aside) : done;
+    done = done && is_new ? status_of_program(program_output_as((*cluster)->owner, {"rm", "-rf", record.aside})) : done;
+    return done ? write_cluster_files(**cluster, record) : done;
+}
+
+Status adopt_standby(const JoinRecord &record) {
+    auto cluster = find_planned_cluster(record.plan);
+    if (!cluster || !*cluster || !(*cluster)->is_standby) {
+        return cluster ? make_error("the cluster {} is no longer a standby", record.plan.cluster_name)
+                       : cluster.error();
+    }
+    DebianCluster &standby = **cluster;
+    const std::vector<ServerSetting> settings = essential_settings(record);
+    const std::string path = standby.data_directory + "/" + kAlteredFile;
+    const auto altered = path_exists(path) ? program_output_as(standby.owner, {"cat", path}) : std::string();
+    Status done =
+        altered ? write_cluster_file(standby, path, with_server_settings(*altered, settings), 0600) : altered.error();
+    done = done ? stop_cluster(standby) : done;
+    return done ? status_of_program(program_output({"systemctl", "start", standby.unit()})) : done;
+}
+
+bool has_server_data(const std::string &data_directory) { return path_exists(data_directory + "/global/pg_control"); }
+
+std::string without_own_settings(std::string_view text) {
+    return without_settings(text, [](const std::string &name) {
+        return std::ranges::count(kOwnSettings, name) > 0 || name.starts_with("recovery_target");
+    });
+}
+
+std::string with_server_settings(std::string_view text, std::span<const ServerSetting> settings) {
+    std::string changed = without_settings(
+        text, [&](const std::string &name) { return std::ranges::count(settings, name, &ServerSetting::name) > 0; });
+    for (const ServerSetting &setting : settings) {
+        changed += fmt::format("{} = {}\n", setting.name, conf_quoted(setting.value));
+    }
+    return changed;
+}
+
+std::string listen_addresses_like(std::string_view primarys, const std::string &own_address) {
+    for (std::string_view rest = primarys; !rest.empty();) {
+        if (const std::string_view one = trimmed(take_until(rest, ','));
+            one == "*" || one == "0.0.0.0" || one == "::") {
+            return "*";
+        }
+    }
+    return "localhost," + own_address;
+}
+
+} // namespace pgbalancer
