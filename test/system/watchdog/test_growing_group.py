@@ -33,7 +33,7 @@ class GrowingGroup(Peers):
         self.await_voters(0)
 
     def new_member(self, number: int) -> PgBalancer:
-        member = PgBalancer(self.session, backends=[], start=False, use_watchdog="on", wd_authkey="the tests' own key, which is long enough",
+        member = PgBalancer(self.session, backends=[], start=False, use_watchdog="on", wd_authkey="a key of the tests that is long enough",
                             rest_api_local_changes="owner")
         member.conf_path.chmod(0o600)
         (member.directory / "pgbalancer_node_id").write_text(f"{number}\n")
@@ -110,7 +110,8 @@ def test_two_new_members_found_no_group_while_the_first_is_away(group):
     group.balancers[0].kill()
     for member in group.balancers[1:]:
         member.launch()
-    group.wait_for(lambda: all("pgbalancer 0 may still run" in watchdog(member)["reason"] for member in group.balancers[1:]), 20, "both wait")
+    why = "pgbalancer 0 may still run"
+    group.wait_for(lambda: all(why in watchdog(member)["reason"] for member in group.balancers[1:]), 20, "both wait")
     group.balancers[0].launch()
     group.await_voters(0, 1, 2)
     assert not any("creating a new watchdog cluster" in member.log_text() for member in group.balancers[1:])
