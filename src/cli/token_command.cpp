@@ -73,10 +73,8 @@ int print_new_token(const Config &config, std::chrono::seconds lifetime) {
     if (!token) {
         return report_error(token.error());
     }
-    const std::string &host = config.own_peer()->hostname;
-    const bool has_usual_port = config.wd_service_port == Config().wd_service_port;
     fmt::print(stderr, "On each further machine, run this command as root within {}:\n", duration_text(lifetime));
-    fmt::print("pgbalancer join {} {}\n", has_usual_port ? host : host_and_port(host, config.wd_service_port),
+    fmt::print("pgbalancer join {} {}\n", config.own_peer()->hostname,
                token->text());
     return 0;
 }
