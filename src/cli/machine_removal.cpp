@@ -142,7 +142,8 @@ Status MachineRemoval::find_parameters() {
 
 Status MachineRemoval::check_majority(const WatchdogMembers &members) const {
     if (!members.has_leader()) {
-        return make_error("the members have no leader: {}. See \"A majority is lost\" in WATCHDOG.md", members.reason());
+        return make_error("the members have no leader: {}. See \"A majority is lost\" in WATCHDOG.md",
+                          members.reason());
     }
     std::vector<std::string> missing;
     for (const PeerConfig &peer : config_.peers) {
@@ -359,7 +360,8 @@ Status remove_machine(const std::string &config_file, int member, bool only_plan
 
 Status leave_site(const Config &config, const LinePrinter &print) {
     const std::string marker = removed_marker_path(config.work_dir);
-    const Status marked = replace_edited_file(marker, "\"pgbalancer remove\" has removed this machine from its site.\n");
+    const Status marked =
+        replace_edited_file(marker, "\"pgbalancer remove\" has removed this machine from its site.\n");
     if (!marked) {
         return make_error("could not write \"{}\": {}", marker, marked.error().message);
     }

@@ -1,4 +1,5 @@
-// `pgbalancer remove`: the command line of machine_removal.h. A machine cannot remove itself, so it asks another member.
+// `pgbalancer remove`: the command line of machine_removal.h. A machine cannot remove itself, so it asks another
+// member.
 #include "cli/commands.h"
 #include "cli/machine_removal.h"
 #include "common/options.h"

@@ -74,8 +74,7 @@ int print_new_token(const Config &config, std::chrono::seconds lifetime) {
         return report_error(token.error());
     }
     fmt::print(stderr, "On each further machine, run this command as root within {}:\n", duration_text(lifetime));
-    fmt::print("pgbalancer join {} {}\n", config.own_peer()->hostname,
-               token->text());
+    fmt::print("pgbalancer join {} {}\n", config.own_peer()->hostname, token->text());
     return 0;
 }
 

@@ -49,3 +49,92 @@ def test_servers_are_switched_restarted_and_recovered_without_ssh_or_sudo(hand_w
 
     refused = db1.run("pgbalancer remove 2", check=False)
     assert refused.status == 1 and f"is set in {CONFIGURATION}" in refused.stderr
+
+
+def make_site(machines, hand_written_site):
+    hand_written_site(ssh=False, init_options="--synchronous --use-slots", guard_primary="on")
+    listed = "^(hostname|backend_[a-z_]+)[0-9]+ "
+    lines = machines[0].run(f"grep -E '{listed}' {CONFIGURATION}").stdout
+    pairs = [re.sub(r" = ('[^']*'|\S+).*", r"=\1", line) for line in lines.splitlines()]
+    machines[0].run("bctl config set " + " ".join(pairs))
+    on_each(machines, lambda machine: machine.run(f"sed -i -E '/{listed}/d' {CONFIGURATION}"))
+    return [machine.run("bctl reload") for machine in machines]
+
+
+def refusal(machine, name: str) -> str:
+    result = machine.run(f"pgbalancer remove {name}", check=False)
+    assert result.status == 1, result.output
+    return result.stderr
+
+
+def await_forgotten(removed, remaining) -> None:
+    """No member lists the machine, and the servers keep no slot, synchronous name or pg_hba.conf line for it."""
+    def is_forgotten() -> bool:
+        for machine in remaining:
+            known = machine.run("bctl nodes && bctl watchdog members && cat /var/lib/pgbalancer/pgbalancer.auto.conf").stdout
+            known += machine.query("SHOW synchronous_standby_names; SELECT address FROM pg_hba_file_rules")
+            assert removed.name not in known and removed.address not in known, known
+            slots = machine.query("SELECT slot_name FROM pg_replication_slots").split()
+            assert not any(slot.endswith(str(removed.number)) for slot in slots), slots
+        return True
+
+    await_condition(is_forgotten, 60, interval=0.5)
+
+
+def test_a_running_leader_removes_itself(machines, hand_written_site):
+    make_site(machines, hand_written_site)
+    db1, db2, db3 = machines
+    assert 'Run "bctl switchover" first' in refusal(db2, "db1")
+    assert 'Run "bctl switchover" first' in refusal(db1, "0")
+    assert "db1 (0), db2 (1), db3 (2)" in refusal(db1, "db9")
+    db2.run("systemctl stop pgbalancer")
+    await_condition(lambda: "SHUTDOWN" in db1.run("bctl watchdog members").stdout and leader(machines), 30)
+    assert "no majority. First start or remove db2" in refusal(db1, "db3")
+    db2.run("systemctl start pgbalancer")
+    await_condition(lambda: is_complete(machines), 60)
+    asked = db1.run("pgbalancer remove db3", input="n\n", terminal=True, check=False)
+    assert asked.status == 1 and "Continue?" in asked.output and "only two members remain" in asked.output
+    assert is_complete(machines)
+
+    await_condition(lambda: db3.run("bctl watchdog transfer 2", check=False) and leader(machines) is db3, 30, interval=1)
+    db3.run("pgbalancer token")
+    with Load(machines, direct=False) as load:
+        # The first attempt ends halfway.
+        db3.run("systemctl stop pgbalancer-server.socket")
+        assert "run the command again" in refusal(db3, "db3")
+        db3.run("systemctl start pgbalancer-server.socket")
+        said = db3.run("pgbalancer remove db3").output
+        print(said)
+        assert "db3 is removed" in said and "wd_authkey" in said
+        await_forgotten(db3, [db1, db2])
+        load.await_commits()
+        load.check_commits()
+    assert db3.run("pg_isready", check=False).status != 0 and db3.unit_state("pgbalancer") == "inactive"
+    assert len(db3.run("pgbalancer token list").stdout.splitlines()) == 1
+
+    db3.reboot()
+    assert db3.unit_state("pgbalancer") == "inactive" and not db3.run("systemctl list-units --failed --no-legend").stdout
+    assert await_condition(lambda: db3.query("SELECT pg_is_in_recovery(), count(*) > 0 FROM tags"), 30) == "t|t"
+
+
+def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(machines, hand_written_site):
+    make_site(machines, hand_written_site)
+    db1, db2, db3 = machines
+    with Load(machines) as load:
+        await_condition(lambda: db1.query("SELECT count(*) FROM pg_stat_replication WHERE sync_state <> 'async'") != "0", 30)
+        load.await_commits()
+        db1.power_off()
+        await_condition(machines.primary, 60)
+        load.await_commits()
+        said = db2.run("pgbalancer remove db1").output
+        print(said)
+        assert "db1 does not answer" in said and "db1 is removed" in said
+        await_forgotten(db1, [db2, db3])
+
+        db1.boot()
+        await_condition(lambda: "has no hostname0" in db1.journal("-u", "pgbalancer"), 60)
+        load.await_commits()
+        load.check_commits()
+        load.check_one_writable_server()
+    assert machines.primary() is not db1 and leader(machines) is not db1
+    await_forgotten(db1, [db2, db3])
