@@ -55,8 +55,7 @@ def make_site(machines, hand_written_site):
     hand_written_site(ssh=False, init_options="--synchronous --use-slots", guard_primary="on")
     listed = "^(hostname|backend_[a-z_]+)[0-9]+ "
     lines = machines[0].run(f"grep -E '{listed}' {CONFIGURATION}").stdout
-    pairs = [re.sub(r" = ('[^']*'|\S+).*", r"=\1", line) for line in lines.splitlines()]
-    machines[0].run("bctl config set " + " ".join(pairs))
+    machines[0].run(" && ".join(re.sub(r"(\S+) = ('[^']*'|\S+).*", r"bctl config set \1 \2", line) for line in lines.splitlines()))
     on_each(machines, lambda machine: machine.run(f"sed -i -E '/{listed}/d' {CONFIGURATION}"))
     return [machine.run("bctl reload") for machine in machines]
 
