@@ -3,6 +3,7 @@
 #include "cli/commands.h"
 #include "cli/machine_removal.h"
 #include "cli/services/member_request.h"
+#include "cli/site/join_service.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
 
@@ -184,6 +185,8 @@ int run_member_service(const CommandLine &line) {
     }
     if (connection->caller().kind == MemberCaller::Kind::member) {
         MemberRequestServer(*connection, *config).serve();
+    } else {
+        (void)serve_join(*connection, *config);
     }
     return 0;
 }

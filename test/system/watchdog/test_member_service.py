@@ -215,7 +215,7 @@ def test_strangers_learn_nothing_and_are_not_logged(member):
 def test_bad_requests_of_a_member_are_refused(member):
     for data, expected in [((1 << 20).to_bytes(4, "big"), b"a message of more than 65536 bytes"),
                            (frame(b""), b"does not know the request"),
-                           (frame(b'{"protocol": 1}'), b"does not know the request"),
+                           (frame(b'{"join":1,"request":{"admits":false,"name":"db2","host":"192.0.2.12"}}'), b"does not know the request"),
                            (frame(b"server\n"), b"incomplete"),
                            (server_request("sh -c id"), b"the action must be"),
                            (server_request("recover", "PGBALANCER_PRIMARY_HOST=db1;id"), b"PGBALANCER_PRIMARY_HOST must be"),
