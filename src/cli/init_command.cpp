@@ -3,12 +3,15 @@
 #include "child/credentials.h"
 #include "cli/check_command.h"
 #include "cli/commands.h"
+#include "cli/init_cluster_command.h"
 #include "cli/setup/cluster_search.h"
 #include "cli/setup/config_files.h"
 #include "cli/setup/failover_settings.h"
 #include "cli/setup/init_options.h"
+#include "cli/setup/promoter.h"
 #include "cli/setup/roles.h"
 #include "cli/setup/server_info.h"
+#include "cli/site/site_config.h"
 #include "common/files.h"
 #include "common/network.h"
 #include "common/password_prompt.h"
@@ -41,8 +44,6 @@ namespace pgbalancer {
 namespace {
 
 using namespace std::chrono_literals;
-
-constexpr size_t kMaxInitFileBytes = 1 << 18;
 
 // Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
 // none, so the user needs no superuser login of their own. A setup without failover has only the other role.
@@ -108,12 +109,15 @@ class InitCommand {
         to_do_ += "  - " + fmt::format(format, std::forward<Args>(args)...) + "\n";
     }
 
-    Status read_existing_config();
+    Status read_installation();
     Status examine_cluster();
     Status use_named_servers();
+    Status choose_promoter();
+    Status take_over();
     Status check_replication_options() const;
     Status confirm_failover() const;
     Status create_roles();
+    Status record_own_part();
     void match_configured_nodes();
     void find_standbys();
     void report_members();
@@ -133,6 +137,7 @@ class InitCommand {
     std::vector<ConfigSection> sections() const;
     Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
     bool may_create_superuser() const;
+    bool declines_failover() const { return options_.no_failover || !other_promoter_.empty(); }
     bool wants_failover() const;
     bool wants_commands() const;
     bool wants_auto_recovery() const;
@@ -144,6 +149,8 @@ class InitCommand {
     ServiceStarter starter_ = ServiceStarter::none;
     ServiceOwner owner_;
     ExistingConfig existing_;
+    std::string stored_text_;    // the file before this run; --take-over changes existing_.text
+    std::string other_promoter_; // describes the pgbalancer because of which this one gets no failover
     InspectedCluster cluster_;
     std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
@@ -175,11 +182,14 @@ InitCommand::InitCommand(InitOptions options, std::string config_file)
 }
 
 Status InitCommand::run() {
-    if (Status read = read_existing_config(); !read) {
+    if (Status read = read_installation(); !read) {
         return read;
     }
     if (Status examined = options_.print_sql ? use_named_servers() : examine_cluster(); !examined) {
         return examined;
+    }
+    if (Status chosen = options_.print_sql ? Ok{} : choose_promoter(); !chosen) {
+        return chosen;
     }
     if (Status possible = check_replication_options(); !possible) {
         return possible;
@@ -203,6 +213,9 @@ Status InitCommand::run() {
     }
     if (Status made = create_roles(); !made) {
         return made;
+    }
+    if (Status recorded = record_own_part(); !recorded) {
+        return recorded;
     }
     if (!cluster_.is_hosted) { // a provider's own addresses are unreachable, or change
         find_standbys();
@@ -274,25 +287,19 @@ void InitCommand::print_report() const {
     }
 }
 
-Status InitCommand::read_existing_config() {
-    std::string text;
-    if (access(config_file_.c_str(), F_OK) == 0) {
-        const auto file = read_edited_file(config_file_, kMaxInitFileBytes);
-        if (!file) {
-            return make_error("{}: {}", config_file_, file.error().message);
-        }
-        text = file->text.view();
+Status InitCommand::read_installation() {
+    if (load_site_config(config_file_)) {
+        return Error{
+            "this machine is a member of a site, so there is nothing to set up; \"pgbalancer token\" shows how "
+            "to add a machine"};
     }
-    auto present = parse_existing_config(config_file_, std::move(text));
+    auto present = read_existing_config(config_file_);
     if (!present) {
         return present.error();
     }
     existing_ = std::move(*present);
-    // Keep the role names from an earlier run, which may have had another --role.
-    const std::string &former = existing_.config.health_check_user;
-    const bool is_own = existing_.config.cluster_admin_user == former + "_admin" ||
-                        (existing_.config.auth_user == former && existing_.config.auth_query == kPasswordFunctionQuery);
-    own_.user = !former.empty() && is_own ? former : own_.user;
+    stored_text_ = existing_.text;
+    own_.user = own_role_in(existing_.config, own_.user);
     starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::none;
     auto owner = find_service_owner(existing_.config.work_dir);
     if (!owner) {
@@ -356,10 +363,70 @@ Status InitCommand::use_named_servers() {
     return Ok{};
 }
 
+// An installation that is a promoter already stays one; check_operations() then warns of the other.
+Status InitCommand::choose_promoter() {
+    if (options_.take_over) {
+        return take_over();
+    }
+    const Config &before = existing_.config;
+    const bool is_established =
+        !before.backends.empty() && (existing_.sets("cluster_admin_user") || is_running(before));
+    if (is_established || !manages_servers(existing_, cluster_.manager)) {
+        return Ok{};
+    }
+    const std::vector<OtherPromoter> others = find_other_promoters(cluster_.primary, before);
+    if (others.empty()) {
+        return Ok{};
+    }
+    own_.user = existing_.sets("health_check_password") ? own_.user : free_role_name(cluster_.primary, own_.user);
+    if (!options_.no_failover) {
+        other_promoter_ = others.front().description;
+        add_done("Failover", fmt::format("off here, because {} promotes this cluster's standbys.", other_promoter_));
+        add_done("", "Two pgbalancers could promote different standbys, unless they are one group.");
+        add_done("", "To form a group, see CLUSTER.md or WATCHDOG.md.");
+        add_done("", "If that pgbalancer is gone for good, run \"pgbalancer init --take-over\" as a superuser.");
+    }
+    return Ok{};
+}
+
+Status InitCommand::take_over() {
+    if (!cluster_.manager.empty() || !may_create_superuser()) {
+        return cluster_.manager.empty()
+                   ? Error{"--take-over needs a superuser's connection string, such as postgresql://postgres@db1"}
+                   : make_error("--take-over cannot be used, because {} manages the servers", cluster_.manager);
+    }
+    if (Status stopped = check_no_promoter_runs(cluster_.primary, existing_.config); !stopped) {
+        return stopped;
+    }
+    if (manages_servers(existing_, {})) {
+        return Ok{};
+    }
+    std::vector<std::string> flags;
+    for (const BackendConfig &node : existing_.config.backends) {
+        if (!node.always_primary && !node.many_servers) {
+            flags.push_back(fmt::format("backend_flag{}", node.id));
+        }
+    }
+    auto allowing = without_settings(existing_, flags, "Removed by --take-over");
+    if (!allowing) {
+        return allowing.error();
+    }
+    existing_ = std::move(*allowing);
+    return Ok{};
+}
+
+Status InitCommand::record_own_part() {
+    const bool promotes = wants_failover() && config_.cluster_admin_user == own_.admin();
+    const PromoterRecord change = !promotes            ? PromoterRecord::remove
+                                  : options_.take_over ? PromoterRecord::replace_all
+                                                       : PromoterRecord::add;
+    return may_create_superuser() ? record_promoter(cluster_.primary, config_, own_.admin(), change) : Ok{};
+}
+
 bool InitCommand::may_create_superuser() const { return cluster_.members.front().login_is_superuser; }
 
 bool InitCommand::wants_failover() const {
-    return !options_.no_failover && manages_servers(existing_, cluster_.manager);
+    return !declines_failover() && manages_servers(existing_, cluster_.manager);
 }
 
 // Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
@@ -383,7 +450,7 @@ std::vector<ConfigSection> InitCommand::sections() const {
                                 .manager = cluster_.manager,
                                 .former = former_nodes_,
                                 .is_hosted = cluster_.is_hosted,
-                                .no_failover = options_.no_failover}),
+                                .no_failover = declines_failover()}),
         draft_logins(existing_, own_, wants_failover() && may_create_superuser()),
         draft_server_tls(tls_),
         draft_clients(existing_, own_, cluster_.passwords),
@@ -399,8 +466,7 @@ std::vector<ConfigSection> InitCommand::sections() const {
         std::ranges::move(draft_failover(), std::back_inserter(sections));
     }
     if (existing_.config.backends.empty()) {
-        sections.push_back({.comment = "Frequent INSERTs need no extra query until a client calls currval or lastval.",
-                            .settings = {{"sequence_pin", "auto"}}});
+        sections.push_back(draft_sequences());
     }
     if (options_.synchronous) {
         sections.push_back({.comment = "Commits wait for a standby, and only a standby with every commit is promoted.",
@@ -478,7 +544,7 @@ Status InitCommand::check_replication_options() const {
 
 // Runs before anything is changed. Fails if the draft would fail over against the user's will.
 Status InitCommand::confirm_failover() const {
-    if (options_.no_failover) {
+    if (declines_failover()) {
         const auto allowed = std::ranges::find_if(config_.backends, &BackendConfig::allow_to_failover);
         return allowed == config_.backends.end()
                    ? Status(Ok{})
@@ -652,7 +718,7 @@ void InitCommand::report_failover() {
         if (!config_.use_slots) {
             add_done("", "To keep WAL for a standby that is away, run it again with --use-slots.");
         }
-    } else if (cluster_.manager.empty()) {
+    } else if (cluster_.manager.empty() && other_promoter_.empty()) {
         add_done("Failover", wants_failover() ? "off, because there is no standby to promote"
                                               : "off: pgbalancer never promotes a standby by itself");
     }
@@ -728,7 +794,7 @@ Status InitCommand::check_operations() {
     for (const std::string &advice : failover_advice(config_, load_config_text(text_, config_file_).sources)) {
         add_to_do("{}", advice);
     }
-    if (text_ != written && written == existing_.text) {
+    if (text_ != written && written == stored_text_) {
         add_done("Written", config_file_);
     }
     return text_ == written ? Status(Ok{}) : write_for_service(config_file_, text_, owner_, FileAccess::read);
@@ -792,13 +858,10 @@ void InitCommand::report_remaining_work() {
 }
 
 Status InitCommand::write_files() {
-    for (const std::string &directory :
-         {config_.work_dir, std::string(std::filesystem::path(config_.pid_file_name).parent_path())}) {
-        if (Status made = create_service_directory(directory, owner_); !made) {
-            return made;
-        }
+    if (Status made = create_service_directories(config_, owner_); !made) {
+        return made;
     }
-    if (Status written = write_password_files(); !written || text_ == existing_.text) {
+    if (Status written = write_password_files(); !written || text_ == stored_text_) {
         return written;
     }
     add_done("Written", config_file_);
@@ -806,10 +869,8 @@ Status InitCommand::write_files() {
 }
 
 Status InitCommand::write_password_files() {
-    const auto is_missing = [](const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; };
-    if (is_missing(config_.pool_passwd)) {
-        SecretText text("# One user:secret line for each user whose password is not fetched from the servers. To "
-                        "add one: pgbalancer passwd USER\n");
+    if (is_file_to_create(config_.pool_passwd)) {
+        SecretText text(kPoolPasswdHead);
         if (!login_password_.empty() && config_.auth_user.empty()) {
             const std::string user = cluster_.primary.user();
             if (auto with_user = with_password_entry(text.view(), user, PlainSecret{login_password_})) {
@@ -823,15 +884,15 @@ Status InitCommand::write_password_files() {
             return written;
         }
     }
-    if (!is_missing(config_.rest_api_users_file)) {
+    if (!is_file_to_create(config_.rest_api_users_file)) {
         return Ok{};
     }
-    const std::string password = new_password();
-    add_done("REST API", fmt::format("http://{}, user admin, password {} (shown only now)",
-                                     host_and_port(config_.rest_api_hostname, config_.rest_api_port), password));
-    return write_for_service(config_.rest_api_users_file,
-                             fmt::format("admin:admin:{}\n", format_verifier(new_verifier(password))), owner_,
-                             FileAccess::write);
+    const auto login = create_api_admin(config_, owner_);
+    if (!login) {
+        return login.error();
+    }
+    add_done("REST API", *login);
+    return Ok{};
 }
 
 // Reports the TLS files for server connections that the service's account cannot read.
@@ -856,6 +917,9 @@ int run_init(const CommandLine &line) {
     if (options->help) {
         fputs(kInitHelp, stdout);
         return 0;
+    }
+    if (options->cluster) {
+        return run_init_cluster(*options, line.config_file);
     }
     InitCommand init(*options, line.config_file); // the file need not exist
     const Status done = init.run();

@@ -4,6 +4,7 @@
 #include "common/passwords.h"
 #include "common/text.h"
 #include "config/pool_capacity.h"
+#include "pgclient/logins.h"
 
 #include <algorithm>
 #include <fmt/format.h>
@@ -12,7 +13,8 @@ namespace pgbalancer {
 
 namespace {
 
-// The whole name is "pgbalancer defaults ID/CAPACITY w HOST:PORT", with "-" for "w" if the instance has no watchdog.
+// The whole name is "pgbalancer defaults ID/CAPACITY w HOST:PORT". An instance without the watchdog has "p" for "w" if
+// it promotes standbys, and else "n". Older releases write "-" in both cases.
 constexpr std::string_view kInstancePrefix = "pgbalancer defaults ";
 constexpr size_t kMaxApplicationNameBytes = 63;
 
@@ -40,8 +42,9 @@ std::string instance_application_name(const Config &config) {
     // Two instances can have the same port and the same shortened host name. The ID distinguishes them.
     const Key id = sha256(fmt::format("{} {} {} {}", host, config.pid_file_name, config.work_dir,
                                       fmt::join(config.unix_socket_directories, ",")));
+    const char kind = config.use_watchdog ? 'w' : promotes_standbys(config) ? 'p' : 'n';
     const std::string head = fmt::format("{}{:02x}{:02x}{:02x}/{} {} ", kInstancePrefix, id.bytes[0], id.bytes[1],
-                                         id.bytes[2], pool_capacity(config), config.use_watchdog ? 'w' : '-');
+                                         id.bytes[2], pool_capacity(config), kind);
     std::string name = fmt::format("{}:{}", host.substr(0, host.find('.')), config.port);
     std::ranges::replace_if(
         name, [](unsigned char c) { return c <= ' ' || c > '~'; }, '?');
@@ -78,6 +81,13 @@ std::vector<OtherInstance> parse_other_instances(const Rows &rows, std::string_v
     }
     std::ranges::sort(others, {}, [](const OtherInstance &other) { return other.name.view(); });
     return others;
+}
+
+std::optional<bool> says_that_it_promotes(std::string_view application_name) {
+    application_name.remove_prefix(std::min(kInstancePrefix.size(), application_name.size()));
+    take_until(application_name, ' ');
+    const std::string_view kind = take_until(application_name, ' ');
+    return kind == "p" || kind == "n" ? std::optional(kind == "p") : std::nullopt;
 }
 
 std::vector<int64_t> pool_capacities(const Config &config, std::span<const OtherInstance> others) {

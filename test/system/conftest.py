@@ -252,6 +252,7 @@ def installation(session_directory):
     made = Installation(session_directory.make("installation"))
     yield made
     made.run("stop", "-m", "fast")
+    made.conf.unlink(missing_ok=True)  # otherwise the next installation would leave failover to this one
 
 
 @pytest.fixture(scope="module")

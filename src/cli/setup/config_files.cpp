@@ -22,12 +22,18 @@ namespace pgbalancer {
 
 namespace {
 
-std::string errors_in(const ConfigLoad &load) {
+constexpr size_t kMaxInitFileBytes = 1 << 18;
+
+// `places` are as in ConfigSource.
+std::string with_lines_as_comments(const ExistingConfig &existing, const std::set<std::string> &places,
+                                   std::string_view remark) {
     std::string text;
-    for (const ConfigProblem &problem : load.problems) {
-        text += problem.severity == ConfigSeverity::error ? (text.empty() ? "" : "\n") + to_string(problem) : "";
+    std::string_view rest = existing.text;
+    for (int number = 1; !rest.empty(); number++) {
+        const bool is_replaced = places.contains(fmt::format("{}:{}", existing.config.source_path, number));
+        text += fmt::format("{}{}\n", is_replaced ? fmt::format("# {}: ", remark) : "", take_until(rest, '\n'));
     }
-    return text;
+    return places.empty() ? existing.text : text;
 }
 
 // If `member` has a loopback or socket address, returns a standby on another machine, which cannot use that address.
@@ -80,6 +86,23 @@ void draft_free_port(const ExistingConfig &existing, const char *parameter, uint
 }
 
 } // namespace
+
+std::string errors_in(const ConfigLoad &load) {
+    std::string text;
+    for (const ConfigProblem &problem : load.problems) {
+        text += problem.severity == ConfigSeverity::error ? (text.empty() ? "" : "\n") + to_string(problem) : "";
+    }
+    return text;
+}
+
+Result<ExistingConfig> read_existing_config(const std::string &path) {
+    if (access(path.c_str(), F_OK) != 0) {
+        return parse_existing_config(path, {});
+    }
+    const auto file = read_edited_file(path, kMaxInitFileBytes);
+    return file ? parse_existing_config(path, std::string(file->text.view()))
+                : make_error("{}: {}", path, file.error().message);
+}
 
 // A file without nodes is accepted here, because `pgbalancer init` will add them.
 Result<ExistingConfig> parse_existing_config(const std::string &path, std::string text) {
@@ -185,17 +208,23 @@ std::string without_plain_server(const ExistingConfig &existing, const ServerAdd
             }
         }
     }
-    std::string text;
-    std::string_view rest = existing.text;
-    for (int number = 1; !rest.empty(); number++) {
-        const bool is_replaced = places.contains(fmt::format("{}:{}", existing.config.source_path, number));
-        text += fmt::format("{}{}\n", is_replaced ? "# The nodes serve this database instead of: " : "",
-                            take_until(rest, '\n'));
-    }
-    return places.empty() ? existing.text : text;
+    return with_lines_as_comments(existing, places, "The nodes serve this database instead of");
 }
 
-Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections) {
+Result<ExistingConfig> without_settings(const ExistingConfig &existing, const std::vector<std::string> &names,
+                                        std::string_view remark) {
+    std::set<std::string> places;
+    for (const std::string &name : names) {
+        if (existing.sets(name)) {
+            places.insert(existing.sources.of(name).place);
+        }
+    }
+    auto rest = parse_existing_config(existing.path, with_lines_as_comments(existing, places, remark));
+    // A parameter may be set twice, and its earlier line then counts.
+    return rest && rest->text != existing.text ? without_settings(*rest, names, remark) : rest;
+}
+
+Result<std::string> text_with_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections) {
     std::string text = existing.text;
     text += text.empty() || text.ends_with('\n') ? "" : "\n";
     for (const ConfigSection &part : sections) {
@@ -216,8 +245,23 @@ Result<std::string> append_sections(const ExistingConfig &existing, const std::v
         }
         text += lines.empty() ? "" : (text.empty() ? "" : "\n") + comment + lines;
     }
-    const ConfigLoad load = load_config_text(text, existing.path);
-    return load.config ? Result<std::string>(std::move(text)) : Error{errors_in(load)};
+    return text;
+}
+
+Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections) {
+    auto text = text_with_sections(existing, sections);
+    if (!text) {
+        return text;
+    }
+    const ConfigLoad load = load_config_text(*text, existing.path);
+    return load.config ? text : Error{errors_in(load)};
+}
+
+std::string own_role_in(const Config &config, const std::string &otherwise) {
+    const std::string &former = config.health_check_user;
+    const bool is_own = config.cluster_admin_user == former + "_admin" ||
+                        (config.auth_user == former && config.auth_query == kPasswordFunctionQuery);
+    return !former.empty() && is_own ? former : otherwise;
 }
 
 ConfigSection draft_logins(const ExistingConfig &existing, const OwnRoles &own, bool needs_admin) {
@@ -277,6 +321,11 @@ ConfigSection draft_clients(const ExistingConfig &existing, const OwnRoles &own,
         part.settings.emplace_back("client_auth_method", "md5"); // users with a SCRAM verifier still use SCRAM
     }
     return part;
+}
+
+ConfigSection draft_sequences() {
+    return {.comment = "Frequent INSERTs need no extra query until a client calls currval or lastval.",
+            .settings = {{"sequence_pin", "auto"}}};
 }
 
 ConfigSection draft_api(const ExistingConfig &existing, const std::string &work_dir, const std::string &secret) {
@@ -376,6 +425,25 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     const bool given = (geteuid() != 0 || chown(path.c_str(), is_roots ? 0 : owner.user, owner.group) == 0) &&
                        chmod(path.c_str(), is_roots ? 0640 : 0600) == 0;
     return given ? Status(Ok{}) : system_error("could not change the owner of", path);
+}
+
+Status create_service_directories(const Config &config, const ServiceOwner &owner) {
+    const Status made = create_service_directory(config.work_dir, owner);
+    return made ? create_service_directory(std::filesystem::path(config.pid_file_name).parent_path(), owner) : made;
+}
+
+bool is_file_to_create(const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; }
+
+Result<std::string> create_api_admin(const Config &config, const ServiceOwner &owner) {
+    const std::string password = new_password();
+    const Status written = write_for_service(config.rest_api_users_file,
+                                             fmt::format("admin:admin:{}\n", format_verifier(new_verifier(password))),
+                                             owner, FileAccess::write);
+    if (!written) {
+        return written.error();
+    }
+    return fmt::format("http://{}, user admin, password {} (shown only now)",
+                       host_and_port(config.rest_api_hostname, config.rest_api_port), password);
 }
 
 std::string new_password() {

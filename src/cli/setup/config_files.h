@@ -1,8 +1,8 @@
 // config_files.h: the files that `pgbalancer init` writes: their contents, locations and owners.
 //
 // Each draft_…() function proposes one section of pgbalancer.conf, and append_sections() appends the sections. Existing
-// settings stay unchanged and in place. Only missing settings are added, at the end of the file. The only exception
-// is without_plain_server().
+// settings stay unchanged and in place. Only missing settings are added, at the end of the file. The only exceptions
+// are without_plain_server() and without_settings().
 #pragma once
 
 #include "cli/setup/server_info.h"
@@ -27,8 +27,13 @@ struct ExistingConfig {
 
     bool sets(const std::string &name) const { return !sources.of(name).place.empty(); }
 };
+// Reads and parses the file, which need not exist.
+Result<ExistingConfig> read_existing_config(const std::string &path);
 // Parses the file's text. An error lists all its mistakes, one per line.
 Result<ExistingConfig> parse_existing_config(const std::string &path, std::string text);
+
+// Returns the errors, one per line.
+std::string errors_in(const ConfigLoad &load);
 
 struct ConfigSection {
     std::string comment; // comment lines, without the leading #
@@ -56,7 +61,13 @@ bool manages_servers(const ExistingConfig &existing, const std::string &manager)
 // comments, so that the new nodes serve those databases. Returns the file's text.
 std::string without_plain_server(const ExistingConfig &existing, const ServerAddress &primary);
 
-// Returns the file's text with the settings of `sections` that it lacks, or the errors that this text would have.
+// Turns the lines that set these parameters into comments that begin with `remark`.
+Result<ExistingConfig> without_settings(const ExistingConfig &existing, const std::vector<std::string> &names,
+                                        std::string_view remark);
+
+// Returns the file's text with the settings of `sections` that it lacks.
+Result<std::string> text_with_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections);
+// Likewise, but fails with the errors that this text would have.
 Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections);
 
 // ---- pgbalancer's own logins, its clients and its API ----
@@ -69,7 +80,11 @@ struct OwnRoles {
     std::string database = "postgres"; // the database that these roles log in to
 
     std::string admin() const { return user + "_admin"; }
+    std::string replicator() const { return user + "_replication"; } // only in a site
 };
+// Returns the name of the first of these roles that an earlier run has written, which may have had another --role.
+// Returns `otherwise` if there is none.
+std::string own_role_in(const Config &config, const std::string &otherwise);
 
 ConfigSection draft_logins(const ExistingConfig &existing, const OwnRoles &own, bool needs_admin);
 // Converts the TLS options of a connection string to pgbalancer's backend_ssl* parameters.
@@ -77,6 +92,8 @@ ConfigSection draft_server_tls(const std::vector<ConninfoOption> &options);
 
 enum class ClientPasswords : uint8_t { from_servers, from_servers_with_md5, in_pool_passwd };
 ConfigSection draft_clients(const ExistingConfig &existing, const OwnRoles &own, ClientPasswords passwords);
+// Only for a new installation.
+ConfigSection draft_sequences();
 
 ConfigSection draft_api(const ExistingConfig &existing, const std::string &work_dir, const std::string &secret);
 
@@ -111,6 +128,17 @@ Status create_service_directory(const std::string &path, const ServiceOwner &own
 // it.
 enum class FileAccess : uint8_t { read, write };
 Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileAccess right);
+
+// Creates work_dir and the directory of the pid file.
+Status create_service_directories(const Config &config, const ServiceOwner &owner);
+// The first line of a new pool_passwd.
+inline constexpr const char *kPoolPasswdHead =
+    "# One user:secret line for each user whose password is not fetched from the servers. To add one: pgbalancer "
+    "passwd USER\n";
+// Whether the configuration names this file, and it does not exist yet.
+bool is_file_to_create(const std::string &path);
+// Creates rest_api_users_file with the user admin. Returns the address and the login, for the report.
+Result<std::string> create_api_admin(const Config &config, const ServiceOwner &owner);
 
 // Returns 16 random bytes as hexadecimal digits.
 std::string new_password();

@@ -1,6 +1,8 @@
 #include "cli/setup/init_options.h"
 
+#include "common/network.h"
 #include "common/options.h"
+#include "common/text.h"
 #include "pgclient/conninfo.h"
 
 #include <algorithm>
@@ -50,6 +52,32 @@ Result<std::string> join_connection(std::string word, std::vector<ConninfoOption
     return format_conninfo(parts);
 }
 
+Status check_init_options(const InitOptions &options) {
+    if (options.take_over && (options.no_failover || options.print_sql)) {
+        return make_error("--take-over cannot be used with {}", options.no_failover ? "--no-failover" : "--print-sql");
+    }
+    if (!options.cluster) {
+        return options.address.empty() && options.cluster_name.empty()
+                   ? Status(Ok{})
+                   : Error{"--address and --cluster-name need --cluster"};
+    }
+    const std::pair<bool, const char *> excluded[] = {{!options.conninfo.empty(), "a connection string, -p, -U or -d"},
+                                                      {!options.directory.empty(), "--directory"},
+                                                      {!options.listen.empty(), "--listen"},
+                                                      {options.no_failover, "--no-failover"},
+                                                      {options.print_sql, "--print-sql"},
+                                                      {!options.start, "--no-start"}};
+    for (const auto &[is_given, what] : excluded) {
+        if (is_given) {
+            return make_error("--cluster cannot be used with {}", what);
+        }
+    }
+    return options.address.empty() || PeerAddress::from_text(options.address)
+               ? Status(Ok{})
+               : make_error("--address must be an IP address without a prefix length, such as 192.0.2.100, not \"{}\"",
+                            printable(options.address));
+}
+
 } // namespace
 
 Result<InitOptions> parse_init(std::span<const std::string> words) {
@@ -72,6 +100,12 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
             return Ok{};
         };
     };
+    const auto store_filled = [](const char *option, std::string &target) {
+        return [option, &target](const std::string &value) -> Status {
+            target = value;
+            return value.empty() ? make_error("{} needs a value", option) : Status(Ok{});
+        };
+    };
     const bool h_is_host = names_host_with_h(words);
     const OptionSpec specs[] = {
         {"host", h_is_host ? 'h' : '\0', OptionValue::required, store_part("host")},
@@ -87,6 +121,10 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         {"yes", 0, OptionValue::none, store_constant(options.yes, true)},
         {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
         {"no-start", 0, OptionValue::none, store_constant(options.start, false)},
+        {"take-over", 0, OptionValue::none, store_constant(options.take_over, true)},
+        {"cluster", 0, OptionValue::none, store_constant(options.cluster, true)},
+        {"address", 0, OptionValue::required, store_filled("--address", options.address)},
+        {"cluster-name", 0, OptionValue::required, store_filled("--cluster-name", options.cluster_name)},
         {"help", h_is_host ? '\0' : 'h', OptionValue::none, store_constant(options.help, true), true},
     };
     const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
@@ -100,12 +138,16 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         return make_error("--role must consist of lower-case letters, digits and _; the maximum length is {}",
                           kMaxRoleLength);
     }
+    if (options.cluster && parts.size() == 1 && parts.front().keyword == "host") {
+        options.host = std::exchange(parts, {}).front().value;
+    }
     const auto conninfo = join_connection(connection, parts);
     if (!conninfo) {
         return conninfo.error();
     }
     options.conninfo = *conninfo;
-    return options;
+    const Status fit = check_init_options(options);
+    return fit ? Result<InitOptions>(options) : fit.error();
 }
 
 } // namespace pgbalancer

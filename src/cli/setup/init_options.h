@@ -10,12 +10,14 @@ namespace pgbalancer {
 
 inline constexpr const char *kInitHelp =
     R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
+pgbalancer init --cluster [--address=IP] [OPTION]
 
 Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
 configuration. It then checks the requirements of failover, switchover, recovery and restart, starts pgbalancer, and
 lists what you still have to do. You can run the command again: it keeps what is already correct.
 
-The command turns automatic failover on, unless another tool manages the cluster. At a terminal, it asks first.
+The command turns automatic failover on, unless another tool or another pgbalancer manages the cluster. At a terminal,
+it asks first.
 
 CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
 stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
@@ -28,6 +30,7 @@ password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
                     as in psql; these replace CONNECTION, or override its parts
   --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
   --yes             turn automatic failover on without asking
+  --take-over       promote standbys in place of another pgbalancer, which is gone for good
   --synchronous     lose no acknowledged commit in a failover: commits wait for a standby (sets synchronous_mode = on)
   --use-slots       keep WAL for standbys that are away, in replication slots (sets use_slots = on)
   --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
@@ -35,6 +38,16 @@ password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
   --no-start        do not start pgbalancer
   --directory=DIR   keep configuration, state and log in DIR, to run a second pgbalancer or to run without root
   --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
+
+With --cluster, the command makes this machine the first of a site, to which "pgbalancer join" adds the others. Run it
+as root on the primary's machine; it takes no CONNECTION. It lists its changes first, and asks at a terminal. On a
+finished site, it only prints a new token. See CLUSTER.md. It accepts --role, --take-over and these options:
+
+  --address=IP      a free address of this machine's network; it moves between the machines, and clients connect to it
+  --host=HOST       the name or address under which the other machines reach this one
+  --cluster-name=[VERSION/]NAME
+                    the PostgreSQL cluster, if several run on this machine; pg_lsclusters lists them
+  --yes             do not ask; without a terminal, this is needed if PostgreSQL must be restarted
 )";
 
 struct InitOptions {
@@ -48,7 +61,13 @@ struct InitOptions {
     bool yes = false;
     bool print_sql = false;
     bool start = true;
+    bool take_over = false;
     bool help = false;
+
+    bool cluster = false; // the next three are only for --cluster, and may be empty
+    std::string address;
+    std::string host;
+    std::string cluster_name;
 };
 
 Result<InitOptions> parse_init(std::span<const std::string> words);

@@ -60,6 +60,9 @@ std::string role_script(const RequiredRoles &needs) {
     if (!needs.admin.empty()) {
         script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
     }
+    if (!needs.replicator.empty()) {
+        script += login_role(needs.replicator, "LOGIN REPLICATION", needs.replicator_verifier);
+    }
     if (needs.uses_auth_query) {
         script += kPasswordFunction;
         script += fmt::format("GRANT USAGE ON SCHEMA pgbalancer TO {0};\n"
@@ -79,6 +82,10 @@ RequiredRoles required_roles(const Config &config, const OwnRoles &own) {
     if (config.cluster_admin_user == own.admin()) {
         needs.admin = own.admin();
         needs.admin_verifier = format_verifier(new_verifier(config.cluster_admin_password));
+    }
+    if (config.replication_user == own.replicator()) {
+        needs.replicator = own.replicator();
+        needs.replicator_verifier = format_verifier(new_verifier(config.replication_password));
     }
     return needs;
 }

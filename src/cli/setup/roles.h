@@ -16,6 +16,8 @@ struct RequiredRoles {
     std::string user_verifier;
     std::string admin; // the role that promotes standbys; empty if none is needed
     std::string admin_verifier;
+    std::string replicator; // the role with which standbys replicate; empty if it is not pgbalancer's own
+    std::string replicator_verifier;
     bool uses_auth_query = false; // create the function that fetches clients' passwords; it reads pg_authid
 };
 

@@ -1,5 +1,6 @@
 #include "cli/site/machine_setup.h"
 
+#include "common/clock.h"
 #include "common/files.h"
 #include "common/network.h"
 #include "common/text.h"
@@ -19,6 +20,7 @@
 #include <optional>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <thread>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -55,6 +57,12 @@ ResolvedName resolve_machine_name(const std::string &name) {
         }
     }
     return resolved;
+}
+
+// Other machines may not know such a name.
+bool is_in_hosts_file(const std::string &name) {
+    const auto hosts = read_file_text("/etc/hosts");
+    return hosts && lower_case(hosts->value_or("")).find(lower_case(name)) != std::string::npos;
 }
 
 // Returns this machine's addresses that other machines can use for good. The virtual address is not among them.
@@ -117,6 +125,18 @@ Status check_host_option(const std::string &host, const std::vector<InterfaceAdd
     return is_own ? Status(Ok{}) : make_error("--host: {} does not lead to this machine", host);
 }
 
+// Whether the address is that of an IPv4 network itself, or its broadcast address.
+bool is_edge_of_network(const PeerAddress &address, const InterfaceAddress &own) {
+    const PeerAddress mask = prefix_mask(own.address.family, own.prefix);
+    PeerAddress first = own.address;
+    PeerAddress last = own.address;
+    for (size_t i = 0; i < 4; i++) {
+        first.bytes[i] &= mask.bytes[i];
+        last.bytes[i] |= static_cast<unsigned char>(~mask.bytes[i]);
+    }
+    return address.family == PeerAddress::Family::ipv4 && own.prefix < 31 && (address == first || address == last);
+}
+
 std::string text_in(const UniqueFd &file) {
     std::string text;
     std::array<char, 4096> part{};
@@ -151,6 +171,7 @@ Result<SiteMachine> find_this_machine(const std::string &host_option, const std:
     const ResolvedName resolved = resolve_machine_name(host_name);
     const bool is_name_usable =
         resolved.full_name.find('.') != std::string::npos && is_plain_host(resolved.full_name, ".-_") &&
+        !is_in_hosts_file(resolved.full_name) &&
         std::ranges::all_of(resolved.addresses,
                             [&](const PeerAddress &one) { return find_address(own, one) != nullptr; }) &&
         (!address || neighbor.empty() || std::ranges::count(resolved.addresses, *address) > 0);
@@ -228,8 +249,9 @@ Result<std::string> program_output(const std::vector<std::string> &words, const 
     if (failure.empty()) {
         return text_in(output);
     }
-    const std::string said = text_in(errors).empty() ? text_in(output) : text_in(errors);
-    return make_error("\"{}\" {}{}{}", fmt::join(words, " "), failure, said.empty() ? "" : ": ", trimmed(said));
+    std::string said = text_in(errors).empty() ? text_in(output) : text_in(errors);
+    said.erase(said.find_last_not_of(" \n") + 1);
+    return make_error("\"{}\" {}{}{}", fmt::join(words, " "), failure, said.empty() ? "" : ": ", said);
 }
 
 Result<std::string> program_output_as(const std::string &account, std::vector<std::string> words,
@@ -257,9 +279,9 @@ Status check_site_machine(const std::string &config_file) {
         if (!state) {
             return state.error();
         }
-        if (trimmed(*state) != "loaded") {
+        if (*state != "loaded\n") {
             return make_error("the unit {} is {}: install pgbalancer's package, and do not mask its units", unit,
-                              trimmed(*state) == "masked" ? "masked" : "missing");
+                              *state == "masked\n" ? "masked" : "missing");
         }
     }
     return Ok{};
@@ -283,6 +305,39 @@ Status check_site_ports(const Config &config) {
     for (const auto &[port, purpose] : needed) {
         if (const auto listeners = listen_tcp(port, "*"); !listeners) {
             return make_error("pgbalancer needs port {} for {}: {}", port, purpose, listeners.error().message);
+        }
+    }
+    return Ok{};
+}
+
+Status check_virtual_address_is_free(const std::string &address) {
+    constexpr auto kProbeTime = std::chrono::milliseconds(600);
+    const PeerAddress wanted = PeerAddress::from_text(address).value_or(PeerAddress());
+    if (find_own_address(wanted)) {
+        return make_error("{} is an address of this machine; --address must be one that no machine uses", address);
+    }
+    const std::vector<InterfaceAddress> own = lasting_addresses();
+    const int device = device_for(own, wanted);
+    std::vector<std::string> networks;
+    for (const InterfaceAddress &one : own) {
+        networks.push_back(fmt::format("{}/{}", one.address.text(), one.prefix));
+        if (is_edge_of_network(wanted, one)) {
+            return make_error("{} is the first or last address of the network {}, which no machine can use", address,
+                              networks.back());
+        }
+    }
+    if (device == 0) {
+        return make_error("{} is in none of this machine's networks ({}); choose a free address there, or leave out "
+                          "--address",
+                          address, fmt::join(networks, ", "));
+    }
+    for (int probes = 0; probes < 2; probes++) { // a packet may get lost
+        ConflictProbe probe;
+        probe.send_probe(wanted, device, monotonic_now_us());
+        std::this_thread::sleep_for(kProbeTime);
+        if (const std::string other = probe.find(monotonic_now_us()); !other.empty()) {
+            return make_error("{} is in use by the machine with the hardware address {}; choose another --address",
+                              address, other);
         }
     }
     return Ok{};

@@ -21,9 +21,9 @@ struct SiteMachine {
     std::string host; // the name or address under which the other machines reach this one
 };
 
-// `host_option` is the value of --host, or empty. Without it, the host is the machine's full name if that resolves to
-// an address of its network, and else the address itself. Among several networks, the one that leads to `neighbor`
-// counts; that is another host of the site, or empty.
+// `host_option` is the value of --host, or empty. Without it, the host is the machine's full name if DNS, and not just
+// /etc/hosts, gives its address for that name. Otherwise it is the address. Among several networks, the one that leads
+// to `neighbor` counts; that is another host of the site, or empty.
 Result<SiteMachine> find_this_machine(const std::string &host_option, const std::string &neighbor);
 
 // ---- Debian's PostgreSQL clusters ----
@@ -68,6 +68,9 @@ Status check_site_machine(const std::string &config_file);
 
 // Fails if another program uses a port that a member with this configuration needs.
 Status check_site_ports(const Config &config);
+
+// Fails unless the virtual address lies in a network of this machine, and is free. Only IPv4 is probed for other users.
+Status check_virtual_address_is_free(const std::string &address);
 
 // ---- Changes ----
 
