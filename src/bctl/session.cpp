@@ -124,6 +124,9 @@ ExitCode Session::show_outcome(const CommandResult<Json> &response, const char *
     if (!text) {
         return fail(unexpected_response(fmt::format("no {}", member)));
     }
+    if (const auto warning = response->member("warning").string()) {
+        fprintf(stderr, "warning: %s\n", terminal_safe(*warning).c_str());
+    }
     return print((prints_json() ? response->dump(JsonStyle::indented) : terminal_safe(*text)) + "\n");
 }
 
@@ -201,9 +204,6 @@ CommandResult<Json> await_operation(Session &session, const CommandLine &line, c
 ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
     const auto wait = line.wait.value_or(kDefaultWait);
     if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
-        if (const auto warning = started ? started->member("warning").string() : std::nullopt) {
-            fprintf(stderr, "warning: %s\n", terminal_safe(*warning).c_str());
-        }
         return session.show_outcome(started);
     }
     return session.show_outcome(await_operation(session, line, *started));

@@ -571,7 +571,8 @@ void read_agreed_promise(const Json &stored, ClusterState &state) {
     }
 }
 
-// The parts that are JSON objects. The other parts are "nodes", an array, "history" and "synchronous".
+// The parts that are JSON objects. The other parts are "nodes", an array, "history", "synchronous" and
+// "credentials".
 constexpr const char *kObjectParts[] = {"cluster", "operation", "schedules", "maintenance", "paused", "parameters"};
 
 void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
@@ -606,6 +607,9 @@ StateParts parts_of(ClusterState state) {
     if (state.nodes.promise.serial != 0) {
         parts["synchronous"] = promise_to_json(state.nodes.promise).dump(JsonStyle::canonical);
     }
+    if (!state.credentials.empty()) {
+        parts["credentials"] = state.credentials;
+    }
     for (const char *name : kObjectParts) {
         JsonFields fields;
         map_part(fields, name, state);
@@ -638,6 +642,9 @@ Result<AgreedSnapshot> read_agreed(std::string_view text) {
     read_history(values.at("history.value"), agreed.state.nodes);
     read_agreed_promise(values.at("operation.value"), agreed.state);
     agreed.state.nodes.promise = read_promise(values.at("synchronous.value"));
+    if (agreed.has("credentials")) {
+        agreed.state.credentials = values.at("credentials.value").dump(JsonStyle::canonical);
+    }
     for (const Json &node : values.at("nodes.value").elements()) {
         JsonFields fields(node);
         map_agreed_node(fields, agreed.state.nodes.nodes.emplace_back());

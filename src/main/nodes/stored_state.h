@@ -135,7 +135,8 @@ struct ClusterState {
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned
     int64_t maintenance_since_us = 0; // 0 = off, here and in the next field
     int64_t paused_since_us = 0;
-    std::string parameters; // the parameters changed by request, see config/config_loader.h
+    std::string parameters;       // the parameters changed by request, see config/config_loader.h
+    std::string credentials = {}; // that part as JSON, see main/requests/credential_policy.h; empty = none
 };
 
 using StateParts = std::map<std::string, std::string, std::less<>>;

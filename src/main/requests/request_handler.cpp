@@ -156,6 +156,10 @@ void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Re
         answer(from, request.tag, {.code = code, .message = message});
         return;
     }
+    if (request.kind == RequestKind::change_credential && watchdog_ != nullptr) {
+        watchdog_->credentials().ask(request, text, from);
+        return;
+    }
     if (is_for_leader(request.kind)) {
         watchdog_->leader_requests().ask(request, text, from);
         return;
@@ -170,6 +174,7 @@ void RequestHandler::forget(const Requester &gone) {
     std::erase_if(awaiting_agreement_, [&gone](const AwaitedAgreement &request) { return request.requester == &gone; });
     if (watchdog_ != nullptr) {
         watchdog_->leader_requests().forget(gone);
+        watchdog_->credentials().forget(gone);
     }
 }
 
@@ -219,6 +224,12 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody
         answer(from, request.tag, {.message = "pgbalancer is shutting down"});
         service_.stop(request.mode);
         return std::nullopt;
+    case RequestKind::share_credentials:
+        if (watchdog_ != nullptr) {
+            const auto [code, message, serial] = watchdog_->credentials().take(text);
+            return Outcome{.code = code, .message = message, .operation = static_cast<uint64_t>(serial)};
+        }
+        [[fallthrough]];
     case RequestKind::transfer_lead:
     case RequestKind::remove_peer: // with use_watchdog, the watchdog answers these
         return conflict("this request needs the watchdog, but use_watchdog is off");

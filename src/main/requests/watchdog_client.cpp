@@ -108,6 +108,7 @@ void WatchdogClient::after_turn() {
 
 void WatchdogClient::on_configured() {
     read_parameters();
+    credentials_.on_configured();
     if (!leads_ && agreed_.has("nodes")) {
         adopt_nodes(agreed_.state.nodes); // a weight in the file applies only once the leader has it too
     }
@@ -219,6 +220,8 @@ void WatchdogClient::on_agreed(const AgreedBody &body, std::string_view text) {
         retry_timer_.disarm();
         uncommitted_.reset(); // committed, or another leader's revision came first: either way, stop waiting
     }
+    // First, because a change of parameters is refused while the users' file is missing.
+    credentials_.adopt(agreed_.state.credentials, body.leads && leads_ && term_ == body.term);
     if (!body.leads) {
         stop_leading();
         adopt_all(false);
@@ -488,7 +491,8 @@ ClusterState WatchdogClient::local_state() const {
                        .last_schedule = agreed.last_schedule,
                        .maintenance_since_us = shared_.maintenance_since_us(),
                        .paused_since_us = parts_.requests.paused_since_us(),
-                       .parameters = parameters_.agreed()};
+                       .parameters = parameters_.agreed(),
+                       .credentials = credentials_.proposal()};
     const int primary = primary_to_agree();
     const bool is_new = primary >= 0 && (primary != nodes.agreed_primary() ||
                                          (operation.promoted && operation.published.node == primary));

@@ -18,6 +18,7 @@
 #include "main/operations/scheduler.h"
 #include "main/requests/leader_requests.h"
 #include "main/requests/request_handler.h"
+#include "main/requests/shared_credentials.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
@@ -86,7 +87,8 @@ class LeadershipChange {
 // ---- The client ----
 
 // Collects the local state to propose, and applies the agreed state to the classes that own it: nodes, operations,
-// requests, schedules and parameters. Requests and operations also consult the other pgbalancers through this class.
+// requests, schedules, parameters and credentials. Requests and operations also consult the other pgbalancers through
+// this class.
 class WatchdogClient {
   public:
     // What the client needs from the supervisor.
@@ -159,6 +161,7 @@ class WatchdogClient {
     };
     ChangeStatus status_of(uint64_t change) const;
     LeaderRequests &leader_requests() { return leader_requests_; }
+    SharedCredentials &credentials() { return credentials_; }
 
   private:
     bool is_majority(const std::function<bool(const PeerVotesShm &)> &agrees) const;
@@ -207,6 +210,7 @@ class WatchdogClient {
     SharedState &shared_;
     LeaderRequests leader_requests_;
     AgreedParameters parameters_;
+    SharedCredentials credentials_{parts_.loop, shared_, parts_.config, leader_requests_};
 
     AgreedSnapshot agreed_;
     bool adopted_ = false;                // an agreed state has been adopted since the start

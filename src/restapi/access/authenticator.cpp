@@ -1,6 +1,5 @@
 #include "restapi/access/authenticator.h"
 
-#include "common/files.h"
 #include "common/passwords.h"
 #include "common/text.h"
 #include "restapi/access/credentials.h"
@@ -13,9 +12,6 @@ namespace pgbalancer {
 
 namespace {
 
-// Limits a password check to some milliseconds, because it delays all other requests.
-constexpr int kMaxLoginIterations = 16384;
-constexpr size_t kMaxUsersFileBytes = 1 << 20;
 constexpr std::string_view kKeyPrefix = "pgb_";
 
 // An API key has 32 random bytes, so its hash needs no salt and no stretching.
@@ -38,10 +34,6 @@ bool verify_password(const ScramVerifier &verifier, std::string_view password) {
     return constant_time_equal(sha256(client_key.view()), verifier.stored_key);
 }
 
-bool is_last_administrator(const std::vector<Credential> &users, const Credential &user) {
-    return user.access == Access::admin && std::ranges::count(users, Access::admin, &Credential::access) == 1;
-}
-
 } // namespace
 
 Result<std::vector<Authenticator::User>> Authenticator::load_users(const std::string &path) {
@@ -54,9 +46,8 @@ Result<std::vector<Authenticator::User>> Authenticator::load_users(const std::st
         return loaded.error();
     }
     for (const Credential &credential : *loaded) {
-        const auto secret = parse_secret(credential.secret);
-        const auto *verifier = secret ? std::get_if<ScramVerifier>(&*secret) : nullptr;
-        if (verifier == nullptr || verifier->iterations > kMaxLoginIterations) {
+        const auto verifier = login_verifier(credential);
+        if (!verifier) {
             return make_error("{}:{}: user {} needs a SCRAM-SHA-256 verifier with at most {} iterations", path,
                               credential.line, credential.name, kMaxLoginIterations);
         }
@@ -71,17 +62,29 @@ std::vector<std::string> Authenticator::configure(const Config &config) {
     keys_file_ = config.rest_api_keys_file;
     users_file_ = config.rest_api_users_file;
     std::vector<std::string> problems;
-    if (auto users = load_users(users_file_)) {
-        set_users(std::move(*users));
-    } else {
-        problems.push_back(users.error().message);
-    }
-    if (auto keys = load_keys()) {
-        keys_ = std::move(*keys);
-    } else {
-        problems.push_back(keys.error().message);
+    for (const CredentialKind kind : kCredentialKinds) {
+        if (const Status loaded = load(kind); !loaded) {
+            problems.push_back(loaded.error().message);
+        }
     }
     return problems;
+}
+
+Status Authenticator::load(CredentialKind kind) {
+    if (kind == CredentialKind::user) {
+        auto users = load_users(users_file_);
+        if (!users) {
+            return users.error();
+        }
+        set_users(std::move(*users));
+        return Ok{};
+    }
+    auto keys = load_keys();
+    if (!keys) {
+        return keys.error();
+    }
+    keys_ = std::move(*keys);
+    return Ok{};
 }
 
 void Authenticator::set_users(std::vector<User> users) {
@@ -193,42 +196,15 @@ std::optional<Caller> Authenticator::find_key(std::string_view key) const {
                                 : std::optional(Caller{.name = "key " + found->name, .access = found->access});
 }
 
-Result<std::string> Authenticator::create_key(const std::string &name, Access access) {
+NewApiKey new_api_key() {
     std::array<unsigned char, 32> bytes{};
     random_bytes(bytes);
     const std::string key =
         std::string(kKeyPrefix) + base64url_encode({reinterpret_cast<const char *>(bytes.data()), bytes.size()});
-    auto keys = load_keys();
-    if (!keys) {
-        return keys.error();
-    }
-    if (std::ranges::find(*keys, name, &Credential::name) != keys->end()) {
-        return Error{"a key with this name was added to rest_api_keys_file after the last reload"};
-    }
-    keys->push_back({.name = name, .access = access, .secret = hash_of_key(key)});
-    if (Status saved = save_credentials(keys_file_, *keys); !saved) {
-        return saved.error();
-    }
-    keys_ = std::move(*keys);
-    return key;
+    return {.key = key, .hash = hash_of_key(key)};
 }
 
-Result<bool> Authenticator::revoke_key(std::string_view name) {
-    auto keys = load_keys();
-    if (!keys) {
-        return keys.error();
-    }
-    if (std::erase_if(*keys, [name](const Credential &key) { return key.name == name; }) == 0) {
-        return false;
-    }
-    if (Status saved = save_credentials(keys_file_, *keys); !saved) {
-        return saved.error();
-    }
-    keys_ = std::move(*keys);
-    return true;
-}
-
-// ---- Users. Each change rereads rest_api_users_file first and keeps all other lines, including comments. ----
+// ---- Users ----
 
 std::vector<Credential> Authenticator::users() const {
     std::vector<Credential> users;
@@ -236,65 +212,6 @@ std::vector<Credential> Authenticator::users() const {
         users.push_back({.name = user.name, .access = user.access, .secret = {}});
     }
     return users;
-}
-
-Result<Authenticator::UserChange> Authenticator::change_user(const std::string &name, const UserEdit &edit) {
-    const auto file = read_edited_file(users_file_, kMaxUsersFileBytes);
-    const auto present = file ? parse_credentials(file->text.view(), users_file_)
-                              : make_error("cannot read \"{}\": {}", users_file_, file.error().message);
-    if (!present) {
-        return present.error();
-    }
-    const auto found = std::ranges::find(*present, name, &Credential::name);
-    std::string text(file->text.view());
-    const UserChange outcome = edit(*present, found == present->end() ? nullptr : &*found, text);
-    if (outcome != UserChange::done) {
-        return outcome;
-    }
-    if (const Status written = replace_edited_file(users_file_, text); !written) {
-        return make_error("cannot write \"{}\": {}", users_file_, written.error().message);
-    }
-    auto users = load_users(users_file_);
-    if (!users) {
-        return users.error();
-    }
-    set_users(std::move(*users));
-    return outcome;
-}
-
-Result<Authenticator::UserChange> Authenticator::add_user(const std::string &name, Access access,
-                                                          std::string_view password) {
-    return change_user(name, [&](const std::vector<Credential> &, const Credential *known, std::string &text) {
-        if (known != nullptr) {
-            return UserChange::exists;
-        }
-        text = with_credential(
-            text, {.name = name, .access = access, .secret = format_verifier(new_verifier(password)), .line = 0});
-        return UserChange::done;
-    });
-}
-
-Result<Authenticator::UserChange> Authenticator::change_password(const std::string &name, std::string_view password) {
-    return change_user(name, [&](const std::vector<Credential> &, const Credential *known, std::string &text) {
-        if (known == nullptr) {
-            return UserChange::not_found;
-        }
-        Credential changed = *known;
-        changed.secret = format_verifier(new_verifier(password));
-        text = with_credential(text, changed);
-        return UserChange::done;
-    });
-}
-
-// Refuses to remove the last administrator, because only an administrator can create another one.
-Result<Authenticator::UserChange> Authenticator::remove_user(const std::string &name) {
-    return change_user(name, [&](const std::vector<Credential> &all, const Credential *known, std::string &text) {
-        if (known == nullptr || is_last_administrator(all, *known)) {
-            return known == nullptr ? UserChange::not_found : UserChange::last_administrator;
-        }
-        text = without_credential(text, name);
-        return UserChange::done;
-    });
 }
 
 } // namespace pgbalancer

@@ -1,16 +1,16 @@
 // authenticator.h: identifies a caller and its role by token, API key, or user name and password.
 //
 // Secrets are compared in constant time and never written anywhere. All wrong credentials get the same answer. Runs in
-// the REST API process. configure() and changes of keys or users access the disk; checking credentials does not.
+// the REST API process. configure() and load() access the disk; checking credentials does not.
 #pragma once
 
 #include "common/passwords.h"
 #include "common/result.h"
 #include "config/config.h"
 #include "restapi/access/credentials.h"
+#include "restapi/credential_file.h"
 #include "restapi/http/http_message.h"
 
-#include <functional>
 #include <map>
 #include <string>
 #include <string_view>
@@ -26,10 +26,18 @@ struct BasicCredentials {
 // Returns nullopt if the request has no Basic credentials, or if they are malformed.
 std::optional<BasicCredentials> basic_credentials(const HttpRequest &request);
 
+struct NewApiKey {
+    std::string key;
+    std::string hash; // only this is stored
+};
+NewApiKey new_api_key();
+
 class Authenticator {
   public:
     // Loads users and keys. Returns problems as "PATH:LINE: why"; a faulty file keeps its previous users or keys.
     std::vector<std::string> configure(const Config &config);
+    // Loads one of the two files again.
+    Status load(CredentialKind kind);
 
     // Identifies the caller by token or API key. Returns nullopt if the request has no valid one.
     std::optional<Caller> identify(const HttpRequest &request, int64_t now) const;
@@ -48,18 +56,8 @@ class Authenticator {
     bool is_cached(const BasicCredentials &basic) const;
     int64_t token_seconds() const { return token_seconds_; }
 
-    // -- API keys. Only hashes are stored; create_key() returns the key once. Each change rereads the file first.
     const std::vector<Credential> &keys() const { return keys_; }
-    Result<std::string> create_key(const std::string &name, Access access);
-    // Returns false if no key has this name.
-    Result<bool> revoke_key(std::string_view name);
-
-    // -- Users. Here, too, each change rereads the file first.
     std::vector<Credential> users() const; // without their secrets
-    enum class UserChange : uint8_t { done, not_found, exists, last_administrator };
-    Result<UserChange> add_user(const std::string &name, Access access, std::string_view password);
-    Result<UserChange> change_password(const std::string &name, std::string_view password);
-    Result<UserChange> remove_user(const std::string &name);
 
   private:
     struct User {
@@ -70,9 +68,6 @@ class Authenticator {
     static Result<std::vector<User>> load_users(const std::string &path);
     Result<std::vector<Credential>> load_keys() const;
     void set_users(std::vector<User> users);
-    // Edits the text of the users file. Arguments: all its users, the user to change (null if absent), the text.
-    using UserEdit = std::function<UserChange(const std::vector<Credential> &, const Credential *, std::string &)>;
-    Result<UserChange> change_user(const std::string &name, const UserEdit &edit);
     std::string password_fingerprint(const User &user) const;
     std::optional<Caller> find_key(std::string_view key) const;
     const User *verify_user(std::string_view name, std::string_view password) const;

@@ -35,29 +35,7 @@ std::optional<Access> access_named(std::string_view name) {
 
 namespace {
 
-constexpr size_t kMaxCredentialFileBytes = 1 << 20;
 constexpr size_t kMaxCredentialName = 64;
-
-std::string line_of(const Credential &credential) {
-    return fmt::format("{}:{}:{}\n", credential.name, access_name(credential.access), credential.secret);
-}
-
-// Replaces the line for `name` with `line`, or appends `line` if there is none. An empty `line` removes the entry.
-std::string replace_line(std::string_view text, std::string_view name, const std::string &line) {
-    std::string result;
-    bool found = false;
-    while (!text.empty()) {
-        const std::string_view row = take_until(text, '\n');
-        const std::string_view entry = without_outer_blanks(row);
-        if (entry.substr(0, entry.find(':')) == name && entry.size() > name.size()) {
-            result += line;
-            found = true;
-        } else {
-            result.append(row).append("\n");
-        }
-    }
-    return found ? result : result + line;
-}
 
 } // namespace
 
@@ -109,18 +87,14 @@ Result<std::vector<Credential>> load_credentials(const std::string &path, Missin
                 : make_error("cannot read \"{}\": {}", path, file.error().message);
 }
 
-std::string with_credential(std::string_view text, const Credential &credential) {
-    return replace_line(text, credential.name, line_of(credential));
+std::string credential_entry(Access access, std::string_view secret) {
+    return fmt::format("{}:{}", access_name(access), secret);
 }
 
-std::string without_credential(std::string_view text, std::string_view name) { return replace_line(text, name, {}); }
-
-Status save_credentials(const std::string &path, const std::vector<Credential> &credentials) {
-    std::string text = "# name:role:secret, written by pgbalancer\n";
-    for (const Credential &credential : credentials) {
-        text += line_of(credential);
-    }
-    return replace_file(path, text, 0600);
+std::optional<ScramVerifier> login_verifier(const Credential &user) {
+    const auto secret = parse_secret(user.secret);
+    const auto *verifier = secret ? std::get_if<ScramVerifier>(&*secret) : nullptr;
+    return verifier != nullptr && verifier->iterations <= kMaxLoginIterations ? std::optional(*verifier) : std::nullopt;
 }
 
 // ---- Tokens ----

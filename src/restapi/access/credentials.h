@@ -2,6 +2,7 @@
 // or of API keys, and a signed token. Works in any process.
 #pragma once
 
+#include "common/passwords.h"
 #include "common/result.h"
 
 #include <cstdint>
@@ -32,7 +33,11 @@ struct Caller {
 // ---- The files of users and API keys ----
 //
 // A file has lines of name:role:secret. Empty lines and lines that begin with '#' are skipped. Only load_credentials()
-// and save_credentials() access the disk.
+// accesses the disk. restapi/credential_file.h changes the files.
+
+inline constexpr size_t kMaxCredentialFileBytes = 1 << 20;
+// Limits a password check to some milliseconds, because it delays all other requests.
+inline constexpr int kMaxLoginIterations = 16384;
 
 struct Credential {
     std::string name; // letters, digits, and any of ._@-
@@ -47,12 +52,11 @@ bool is_credential_name(std::string_view name);
 Result<std::vector<Credential>> parse_credentials(std::string_view text, const std::string &path);
 enum class MissingFile : uint8_t { is_error, is_empty };
 Result<std::vector<Credential>> load_credentials(const std::string &path, MissingFile missing);
-// Return the text of a hand-edited file with one entry added, replaced or removed. All other lines are kept.
-std::string with_credential(std::string_view text, const Credential &credential);
-std::string without_credential(std::string_view text, std::string_view name);
 
-// Replaces the file as a whole; only its owner may read it.
-Status save_credentials(const std::string &path, const std::vector<Credential> &credentials);
+// Returns the part of a line that follows the name.
+std::string credential_entry(Access access, std::string_view secret);
+// Returns nullopt unless the user's secret is a SCRAM verifier with at most kMaxLoginIterations.
+std::optional<ScramVerifier> login_verifier(const Credential &user);
 
 // ---- Tokens ----
 //

@@ -272,6 +272,7 @@ Reply ApiServer::check_rate_limit(const ApiCall &call) {
 
 // Returns a refusal if the caller's certificate, credentials or role do not suffice for the route.
 Reply ApiServer::check_caller(ApiCall &call) {
+    load_changed_credentials();
     const Access needed = call.route->access;
     if (needs_no_login(call)) { // the blank tells this name from those of users and keys
         call.caller = {.name = "account " + (call.peer.account == 0U ? "root" : account_name_),
@@ -294,6 +295,16 @@ Reply ApiServer::check_caller(ApiCall &call) {
         return call.error(403, "forbidden", fmt::format("this request requires the role {}", access_name(needed)));
     }
     return std::nullopt;
+}
+
+// With the watchdog, the supervisor writes the files. So its change holds from the next request on.
+void ApiServer::load_changed_credentials() {
+    const uint64_t changes = shared_.watchdog().credential_changes;
+    if (std::exchange(credential_changes_, changes) != changes) {
+        for (const CredentialKind kind : kCredentialKinds) {
+            (void)authenticator_.load(kind); // the supervisor logs and reports an unusable file
+        }
+    }
 }
 
 // Sets call.caller if the credentials are right.

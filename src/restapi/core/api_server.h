@@ -93,6 +93,7 @@ class ApiServer final : public HttpServer::Owner {
     Reply check_certificate(const ApiCall &call) const;
     Reply check_unauthenticated(ApiCall &call) const;
     Reply check_password(ApiCall &call, const BasicCredentials &basic);
+    void load_changed_credentials();
     HttpResponse owner_only_response(const ApiCall &call) const;
     std::string instance() const;
     void complete(const ApiCall &call, HttpResponse &response);
@@ -108,6 +109,7 @@ class ApiServer final : public HttpServer::Owner {
     ConfigLoad config_file_;
     std::vector<AddressRange> allowlist_; // empty allows every address
     Authenticator authenticator_;
+    uint64_t credential_changes_ = 0; // WatchdogShm::credential_changes when the files were last loaded
     RequestLimiter limiter_{0, 0};
     RequestLimiter login_limiter_;
     std::map<uint32_t, OpenPort> ports_;          // by HttpPeer::port_id; 0 stands for the listeners passed to listen()

@@ -2,6 +2,7 @@
 #include "common/clock.h"
 #include "restapi/access/credentials.h"
 #include "restapi/core/api_server.h"
+#include "restapi/credential_file.h"
 #include "restapi/http/http_message.h"
 #include "restapi/native/native_api.h"
 
@@ -12,23 +13,64 @@ namespace pgbalancer {
 namespace {
 
 // Requires a login, because a key or user created without one would stay valid after rest_api_auth is turned on.
-Reply check_may_edit(const ApiCall &call, const std::string &file, const char *parameter, const char *what) {
-    if (file.empty()) {
-        return error_response(409, "not_configured", fmt::format("{} is not set", parameter));
+// Reads the file anew, so that a change does not undo an edit by hand.
+Result<CredentialFile, HttpResponse> file_to_edit(const ApiServer &api, const ApiCall &call, CredentialKind kind) {
+    const std::string &path = credential_path(api.config(), kind);
+    if (path.empty()) {
+        return error_response(409, "not_configured", fmt::format("rest_api_{}s_file is not set", kind_name(kind)));
     }
     if (call.caller.name.empty()) {
         return error_response(403, "login_needed",
-                              fmt::format("only a logged-in administrator can change {} (rest_api_auth = on)", what));
+                              fmt::format("only a logged-in administrator can change {} (rest_api_auth = on)",
+                                          kind == CredentialKind::user ? "users" : "API keys"));
     }
-    return std::nullopt;
+    auto file = read_credential_file(path);
+    if (!file) {
+        return error_response(503, "unavailable", file.error().message);
+    }
+    return std::move(*file);
 }
 
-Reply check_may_edit_keys(const ApiServer &api, const ApiCall &call) {
-    return check_may_edit(call, api.config().rest_api_keys_file, "rest_api_keys_file", "API keys");
+HttpResponse unknown_credential_response(CredentialKind kind) {
+    return kind == CredentialKind::user ? error_response(404, "unknown_user", "there is no user with this name")
+                                        : error_response(404, "unknown_key", "there is no API key with this name");
 }
 
-Reply check_may_edit_users(const ApiServer &api, const ApiCall &call) {
-    return check_may_edit(call, api.config().rest_api_users_file, "rest_api_users_file", "users");
+Json changed_json(const char *message) { return Json::object({{"status", "success"}, {"message", message}}); }
+
+// Has the supervisor make the change on all pgbalancers. Only it knows whether another one has a name to remove.
+Reply share_change(ApiServer &api, ApiCall &call, const CredentialChange &change, const Json &done) {
+    const auto text = seal_text(change.to_json().dump());
+    if (!text) {
+        return error_response(503, "unavailable", text.error().message);
+    }
+    const auto on_answer = [done, kind = change.kind](ApiCall &, const AnswerBody &answer) -> Reply {
+        const std::string message = message_of(answer);
+        switch (answer.code) {
+        case AnswerCode::done: return json_response(message.empty() ? done : Json(done).set("warning", message));
+        case AnswerCode::unknown:
+        case AnswerCode::invalid: return unknown_credential_response(kind); // no file can have such a name
+        case AnswerCode::conflict: return error_response(409, "conflict", message);
+        default: return error_response(503, "unavailable", message);
+        }
+    };
+    return api.requests().send_unchecked(call, request_for(RequestKind::change_credential), on_answer, text->get());
+}
+
+// Makes a change that was checked against `file`, and responds with `done`.
+Reply make_change(ApiServer &api, ApiCall &call, const CredentialFile &file, CredentialChange change,
+                  const Json &done) {
+    if (api.config().use_watchdog) {
+        change.based_on = file.serial;
+        return share_change(api, call, change, done);
+    }
+    if (change.entry.empty() && !file.entries.contains(change.name)) {
+        return unknown_credential_response(change.kind);
+    }
+    Status made = write_credential_file(change.kind, credential_path(api.config(), change.kind), file,
+                                        change.applied_to(file.entries), file.serial);
+    made = made ? api.authenticator().load(change.kind) : made;
+    return made ? json_response(done) : error_response(503, "unavailable", made.error().message);
 }
 
 Reply list_credentials(const char *name, const std::vector<Credential> &credentials) {
@@ -82,49 +124,36 @@ Reply post_key(ApiServer &api, ApiCall &call) {
                                      : "role must be viewer, operator or admin");
     }
     call.detail = name + ", " + role;
-    if (Reply refusal = check_may_edit_keys(api, call)) {
-        return refusal;
+    const auto file = file_to_edit(api, call, CredentialKind::key);
+    if (!file) {
+        return file.error();
     }
     const std::vector<Credential> &keys = api.authenticator().keys();
     if (std::ranges::find(keys, name, &Credential::name) != keys.end()) {
         return error_response(409, "exists", "an API key with this name already exists");
     }
-    const auto key = api.authenticator().create_key(name, *access);
-    if (!key) {
-        return error_response(503, "unavailable", key.error().message);
+    if (file->entries.contains(name)) {
+        return error_response(503, "unavailable",
+                              "a key with this name was added to rest_api_keys_file after the last reload");
     }
-    return json_response(Json::object({{"name", name}, {"role", role}, {"key", *key}}));
+    const NewApiKey made = new_api_key();
+    return make_change(api, call, *file, {CredentialKind::key, name, credential_entry(*access, made.hash)},
+                       Json::object({{"name", name}, {"role", role}, {"key", made.key}}));
 }
 
 Reply delete_key(ApiServer &api, ApiCall &call) {
-    if (Reply refusal = check_may_edit_keys(api, call)) {
-        return refusal;
-    }
-    const auto revoked = api.authenticator().revoke_key(call.arguments[0]);
-    if (!revoked) {
-        return error_response(503, "unavailable", revoked.error().message);
-    }
-    if (!*revoked) {
-        return error_response(404, "unknown_key", "there is no API key with this name");
-    }
-    return success_response("The API key was revoked");
+    const auto file = file_to_edit(api, call, CredentialKind::key);
+    return file ? make_change(api, call, *file, {CredentialKind::key, call.arguments[0]},
+                              changed_json("The API key was revoked"))
+                : file.error();
 }
 
-using UserChange = Authenticator::UserChange;
+Access access_in(const std::string &entry) {
+    return access_named(entry.substr(0, entry.find(':'))).value_or(Access::viewer);
+}
 
-Reply user_change_response(const Result<UserChange> &change, const char *done) {
-    if (!change) {
-        return error_response(503, "unavailable", change.error().message);
-    }
-    switch (*change) {
-    case UserChange::not_found: return error_response(404, "unknown_user", "there is no user with this name");
-    case UserChange::exists: return error_response(409, "exists", "a user with this name already exists");
-    case UserChange::last_administrator:
-        return error_response(409, "last_administrator",
-                              "cannot remove the last administrator; add another administrator first");
-    case UserChange::done: break;
-    }
-    return success_response(done);
+CredentialChange user_change(const std::string &name, Access access, std::string_view password) {
+    return {CredentialKind::user, name, credential_entry(access, format_verifier(new_verifier(password)))};
 }
 
 Reply get_users(ApiServer &api, ApiCall &) { return list_credentials("users", api.authenticator().users()); }
@@ -148,10 +177,14 @@ Reply post_user(ApiServer &api, ApiCall &call) {
         return problem;
     }
     call.detail = name + ", " + role;
-    if (Reply refusal = check_may_edit_users(api, call)) {
-        return refusal;
+    const auto file = file_to_edit(api, call, CredentialKind::user);
+    if (!file) {
+        return file.error();
     }
-    return user_change_response(api.authenticator().add_user(name, *access, password), "The user was added");
+    if (file->entries.contains(name)) {
+        return error_response(409, "exists", "a user with this name already exists");
+    }
+    return make_change(api, call, *file, user_change(name, *access, password), changed_json("The user was added"));
 }
 
 Reply post_user_password(ApiServer &api, ApiCall &call) {
@@ -160,26 +193,35 @@ Reply post_user_password(ApiServer &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    if (Reply refusal = check_may_edit_users(api, call)) {
-        return refusal;
+    const auto file = file_to_edit(api, call, CredentialKind::user);
+    if (!file) {
+        return file.error();
     }
-    const std::vector<Credential> users = api.authenticator().users();
-    if (std::ranges::find(users, call.arguments[0], &Credential::name) == users.end()) {
-        return user_change_response(UserChange::not_found, "");
+    const auto user = file->entries.find(call.arguments[0]);
+    if (user == file->entries.end()) {
+        return unknown_credential_response(CredentialKind::user);
     }
     if (password.empty()) {
         return error_response(400, "invalid_value", "password is missing");
     }
-    return user_change_response(api.authenticator().change_password(call.arguments[0], password),
-                                "The password was changed, and the user's tokens are no longer valid");
+    return make_change(api, call, *file, user_change(user->first, access_in(user->second), password),
+                       changed_json("The password was changed, and the user's tokens are no longer valid"));
 }
 
+// Refuses to remove the last administrator, because only an administrator can create another one.
 Reply delete_user(ApiServer &api, ApiCall &call) {
-    if (Reply refusal = check_may_edit_users(api, call)) {
-        return refusal;
+    const auto file = file_to_edit(api, call, CredentialKind::user);
+    if (!file) {
+        return file.error();
     }
-    return user_change_response(api.authenticator().remove_user(call.arguments[0]),
-                                "The user was removed, and the user's tokens are no longer valid");
+    const auto is_admin = [](const auto &user) { return access_in(user.second) == Access::admin; };
+    const auto user = file->entries.find(call.arguments[0]);
+    if (user != file->entries.end() && is_admin(*user) && std::ranges::count_if(file->entries, is_admin) == 1) {
+        return error_response(409, "last_administrator",
+                              "cannot remove the last administrator; add another administrator first");
+    }
+    return make_change(api, call, *file, {CredentialKind::user, call.arguments[0]},
+                       changed_json("The user was removed, and the user's tokens are no longer valid"));
 }
 
 } // namespace

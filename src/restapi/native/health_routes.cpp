@@ -182,6 +182,9 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
             add(fmt::format("pgbalancer {} has not applied all of the shared configuration", peer.number));
         }
     }
+    if (shared.watchdog().credentials_differ) {
+        add("API users or keys differ between the pgbalancers; the log names them");
+    }
     if (!watchdog.writes) {
         add("this pgbalancer refuses writes, because another node may have become the primary");
     }
