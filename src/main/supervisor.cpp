@@ -59,9 +59,8 @@ int Supervisor::run() {
     make_auth_channel();
     make_wakeups();
     passwords_.serve(config_);
-    address_.begin(
-        parts_.inheritance
-            .led_until_us); // first, so that the watchdog cannot wrongly report that this machine has no address
+    // First, so that the watchdog cannot wrongly report that this machine has no address.
+    address_.begin(parts_.inheritance);
     for (const auto &child : children_.all()) {
         if (child->wanted) {
             spawn(*child);

@@ -24,6 +24,7 @@ constexpr std::string_view kFixedParameters[] = {"work_dir", "pid_file_name", "p
 
 constexpr auto kAnnouncementTime = 200ms; // for the leader's next heartbeat to reach its peers
 constexpr auto kExitBeforeExec = 250ms;   // for the children that are no workers
+constexpr auto kFallbackAwaitsLead = 1s;  // for the election that the failing program's watchdog has begun
 constexpr auto kGateInterval = 1ms;
 // How long the gate waits for the first checks of all nodes, for the primary, and for the other pgbalancers.
 constexpr auto kGateAwaitsNodes = 250ms;
@@ -41,6 +42,28 @@ void await_exit(pid_t pid, std::chrono::nanoseconds deadline) {
     }
     kill(pid, SIGKILL);
     reap_process(pid, 0);
+}
+
+// Lets the next watchdog process succeed this one. Returns false if this pgbalancer is not the leader.
+bool bequeath_lead(const WatchdogShm &watchdog, Inheritance &next) {
+    WatchdogView view;
+    if (!watchdog.view.read(view) || view.leader < 0 || view.leader != view.self) {
+        return false;
+    }
+    next.led_term = view.term;
+    next.led_until_us = std::min<int64_t>(watchdog.leads_until_us, monotonic_now_us());
+    return true;
+}
+
+std::string sessions_text(const Inheritance &inheritance) {
+    std::string text = fmt::format("sessions kept: {}, ended: {}; clients waited {} ms", inheritance.sessions,
+                                   inheritance.ended_sessions, (monotonic_now_us() - inheritance.held_since_us) / 1000);
+    if (inheritance.disconnected != 0) {
+        text += fmt::format("; warning: this pgbalancer lost the leadership and the virtual address during the "
+                            "upgrade, which disconnected {} client{}",
+                            inheritance.disconnected, inheritance.disconnected == 1 ? "" : "s");
+    }
+    return text;
 }
 
 } // namespace
@@ -74,6 +97,7 @@ std::string Supervisor::why_no_upgrade() const {
 
 std::chrono::milliseconds Supervisor::announce_upgrade(bool is_coming) {
     shared_.watchdog().upgrades = is_coming;
+    (void)address_.take_disconnected(); // earlier resets do not count for this upgrade
     return shared_.watchdog().leads_until_us != 0 ? kAnnouncementTime : 0ms;
 }
 
@@ -115,10 +139,7 @@ Inheritance Supervisor::bequest() const {
     next.defaults_digest = shared_.defaults_digest();
     next.had_primary = nodes_.primary() >= 0;
     next.has_served = shared_.supervision().served_monotonic_us != 0;
-    if (WatchdogView view; shared_.watchdog().view.read(view) && view.leader >= 0 && view.leader == view.self) {
-        next.led_term = view.term;
-        next.led_until_us = std::min<int64_t>(shared_.watchdog().leads_until_us, monotonic_now_us());
-    }
+    bequeath_lead(shared_.watchdog(), next);
     return next;
 }
 
@@ -134,6 +155,7 @@ void Supervisor::replace_program() {
     upgrade_.advance();
     Inheritance next = bequest();
     upgrade_.add_to(next);
+    next.note_disconnected(address_.take_disconnected());
     for (const Listeners *listeners : {&parts_.listeners, &parts_.rest_listeners, &parts_.peer_listeners}) {
         listeners->add_to(next.kept);
     }
@@ -179,7 +201,10 @@ void Supervisor::take_inheritance() {
     shared_.pools().last_connection_number = inheritance.last_connection_number;
     shared_.note_defaults_digest(inheritance.defaults_digest);
     shared_.supervision().served_monotonic_us = inheritance.has_served ? monotonic_now_us() : 0;
-    // After a fallback, the other program may have led a later term. The engine then ignores this one.
+    for (const SavedWorker &worker : inheritance.workers) { // an earlier release has not done this
+        std::ranges::for_each(worker.sockets, std::bind_front(allow_foreign_source, std::cref(config_)));
+    }
+    shared_.watchdog().upgrades = inheritance.can_fall_back(); // so the peers would wait for the former program too
     shared_.watchdog().upgraded_in_term = static_cast<int64_t>(inheritance.led_term);
     if (inheritance.had_primary) {
         nodes_.trust_last_primary();
@@ -213,7 +238,9 @@ void Supervisor::check_gate() {
     if (!are_restored && waited >= kGateAwaitsWorkers) {
         give_back_sessions("the workers did not restore the sessions in time");
     }
-    if (stopping_ || waited >= kGateAwaitsWorkers || (are_restored && ((knows_nodes && may_write) || is_late))) {
+    // The outcome must say whether the clients of the virtual address are kept.
+    const bool must_open = stopping_ || waited >= kGateAwaitsWorkers || (are_restored && is_late);
+    if ((must_open || (are_restored && knows_nodes && may_write)) && address_.settle(must_open)) {
         open_gate();
     }
 }
@@ -223,15 +250,16 @@ void Supervisor::open_gate() {
     gate_timer_.disarm();
     inheritance.finish(); // a worker's close() must end the connection
     gate_ = {};
-    const std::string kept =
-        fmt::format("sessions kept: {}, ended: {}; clients waited {} ms", inheritance.sessions,
-                    inheritance.ended_sessions, (monotonic_now_us() - inheritance.held_since_us) / 1000);
+    shared_.watchdog().upgrades = false;
+    inheritance.note_disconnected(address_.take_disconnected());
+    const std::string kept = sessions_text(inheritance);
     const bool has_failed = !inheritance.failure.empty();
     const std::string outcome =
         has_failed ? fmt::format("the former program and configuration serve again ({}): {}", kept, inheritance.failure)
                    : fmt::format("pgbalancer " PGBALANCER_VERSION " has taken over from {}; {}",
                                  inheritance.former_version, kept);
-    log_at(has_failed ? LogLevel::error : LogLevel::notice, "upgrade: {}", outcome);
+    const LogLevel level = inheritance.disconnected != 0 ? LogLevel::warning : LogLevel::notice;
+    log_at(has_failed ? LogLevel::error : level, "upgrade: {}", outcome);
     upgrade_.set_outcome(has_failed ? AnswerCode::conflict : AnswerCode::done, outcome);
     if (stopping_) {
         return;
@@ -248,6 +276,22 @@ void Supervisor::give_back_sessions(const std::string &why) {
     if (!parts_.inheritance.can_fall_back()) {
         return;
     }
+    // This program's watchdog begins a new term. The former program can succeed it only if it knows that term.
+    const bool awaits_lead =
+        parts_.inheritance.led_term != 0 && std::ranges::any_of(children_.all(), [](const auto &child) {
+            return child->kind == ChildKind::watchdog && child->running();
+        });
+    const std::chrono::nanoseconds deadline = monotonic_now() + kFallbackAwaitsLead;
+    for (Inheritance lead; awaits_lead && monotonic_now() < deadline; poll(nullptr, 0, 1)) {
+        if (bequeath_lead(shared_.watchdog(), lead) && lead.led_until_us != 0) {
+            break;
+        }
+    }
+    (void)address_.settle(false); // renews the address
+    parts_.inheritance.amend_manifest([this](Inheritance &former) {
+        bequeath_lead(shared_.watchdog(), former);
+        former.note_disconnected(address_.take_disconnected());
+    });
     for (const auto &child : children_.all()) {
         if (child->running()) {
             await_exit(child->pid(), 0ns);

@@ -39,8 +39,9 @@ struct AddressView {
     int64_t leads_until_us = 0; // end of the mandate; 0 = this instance is not the leader
     int64_t free_from_us = 0;
     bool here = false;
-    int64_t tried_us = 0; // time of the last attempt to take or renew the address
-    bool failed = false;  // that attempt failed
+    int64_t tried_us = 0;     // time of the last attempt to take or renew the address
+    bool failed = false;      // that attempt failed
+    bool has_clients = false; // connections to the address may be open, even if it has expired
 };
 
 enum class AddressStep : uint8_t { none, take, refresh, drop };
@@ -48,7 +49,7 @@ enum class AddressStep : uint8_t { none, take, refresh, drop };
 // Returns the next step for the address. Must be called several times within kAddressRefresh.
 inline AddressStep decide_address(const AddressView &view) {
     if (!view.serving || is_leadership_over(view.now_us, view.leads_until_us)) {
-        return view.here ? AddressStep::drop : AddressStep::none;
+        return view.here || view.has_clients ? AddressStep::drop : AddressStep::none;
     }
     if (view.now_us >= view.leads_until_us) {
         return AddressStep::none;

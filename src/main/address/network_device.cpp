@@ -232,6 +232,7 @@ constexpr uint32_t kStates = bit(TCP_SYN_RECV) | bit(TCP_ESTABLISHED) | bit(TCP_
 struct Search {
     const PeerAddress &address;
     std::vector<inet_diag_req_v2> found; // the matching sockets, in the form that SOCK_DESTROY needs
+    uint32_t own = 0;
 };
 
 // Returns the socket's local address. An IPv6 socket may have an IPv4-mapped address.
@@ -263,6 +264,8 @@ int take_socket(const nlmsghdr *message, void *context) noexcept {
         if (local_address(socket) == search.address) {
             search.found.push_back(tcp_sockets(socket.idiag_family));
             search.found.back().id = socket.id;
+            // A socket without an inode is closed already, or not accepted yet.
+            search.own += socket.idiag_inode != 0 && socket.idiag_uid == geteuid() ? 1 : 0;
         }
     }
     return MNL_CB_OK;
@@ -277,7 +280,7 @@ char *put_message(char *at, uint16_t type, uint16_t flags, const inet_diag_req_v
 
 } // namespace
 
-void end_connections(const PeerAddress &address) {
+uint32_t end_connections(const PeerAddress &address) {
     Netlink kernel(NETLINK_SOCK_DIAG);
     Search search{.address = address, .found = {}};
     alignas(nlmsghdr) std::array<char, 16384> messages;
@@ -293,6 +296,7 @@ void end_connections(const PeerAddress &address) {
             end = messages.data();
         }
     }
+    return search.own;
 }
 
 // ---- ARP (RFC 826) and announcements ----

@@ -40,11 +40,12 @@ Status remove_address(const PeerAddress &address, int device);
 std::string device_name(int device);
 int device_index(const std::string &name); // returns 0 if there is no such device
 
-// Resets the TCP connections to an address of this machine, just before the address is removed.
+// Resets the TCP connections to an address that leaves this machine. Returns how many of them this account had open.
 //
-// Otherwise a client that waits for an answer would wait forever, because this machine can no longer use the address.
-// Needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY such as Debian's; does nothing without them.
-void end_connections(const PeerAddress &address);
+// Otherwise a client that waits for an answer would wait forever. Once the address is gone, only a socket with
+// allow_foreign_source() (main/process/listeners.h) can send its reset. Needs CAP_NET_ADMIN, and a kernel with
+// CONFIG_INET_DIAG_DESTROY such as Debian's; only counts without them.
+uint32_t end_connections(const PeerAddress &address);
 
 // ---- ARP (RFC 826) and announcements ----
 // These need CAP_NET_RAW.

@@ -88,6 +88,13 @@ HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const
     }
 }
 
+void HeldAddress::inherit_clients() {
+    const auto own = find_own_address(address_);
+    has_clients_ = config_.if_up_cmd.empty() && !(own && own->is_permanent());
+}
+
+void HeldAddress::forget_if_expired() { here_ = here_ && find_own_address(address_); }
+
 bool HeldAddress::is_unavailable(int64_t now_us) const {
     return !may_set_ || (failed_ && now_us - tried_us_ < kUnavailableTime.count());
 }
@@ -100,7 +107,8 @@ void HeldAddress::update(bool wanted) {
                             .free_from_us = watchdog_.address_free_us.load(std::memory_order_acquire),
                             .here = here_,
                             .tried_us = tried_us_,
-                            .failed = failed_})) {
+                            .failed = failed_,
+                            .has_clients = has_clients_ && !configured_})) {
     case AddressStep::none:
         if (!here_ && now_us - listed_us_ >= kRereadPeriod.count()) {
             (void)read_addresses();
@@ -144,6 +152,7 @@ bool HeldAddress::set() {
         return false;
     }
     expires_us_ = latest_expiry_us();
+    has_clients_ = true;
     if (const auto all = list_addresses(); all && find_address(*all, address_) == nullptr) {
         fail("the kernel accepted the address, but no device has it");
         return false;
@@ -153,16 +162,24 @@ bool HeldAddress::set() {
     return true;
 }
 
+// Other programs' connections can be reset only before the removal. A client may still connect until the removal.
 void HeldAddress::drop(const char *why) {
-    here_ = false;
+    here_ = has_clients_ = false;
+    const uint32_t clients = end_connections(address_);
+    disconnected_ += clients;
+    if (device_ == 0 && clients == 0) {
+        return; // the program before an upgrade has left nothing
+    }
+    const Status done = device_ == 0 ? Status(Ok{}) : remove_address(address_, device_);
     end_connections(address_);
-    if (const auto done = remove_address(address_, device_); !done) {
+    if (!done) {
         log_at(LogLevel::error, "could not remove virtual address {} from {} (the address expires within {} s): {}",
                config_.delegate_ip, device_name(device_), kAddressLifetime.count(), done.error().message);
         return;
     }
     expires_us_ = 0;
-    log_at(LogLevel::notice, "virtual address {} was removed: {}", config_.delegate_ip, why);
+    log_at(LogLevel::notice, "virtual address {} was removed: {}{}", config_.delegate_ip, why,
+           clients == 0 ? "" : fmt::format("; connections reset: {}", clients));
 }
 
 // Returns this machine's addresses, and notes whether the virtual address is configured permanently.
@@ -291,11 +308,15 @@ class LeaderCommandRunner {
     }
 
     bool remove_address() {
-        if (const auto address = PeerAddress::from_text(commands_.address)) {
+        const auto address = PeerAddress::from_text(commands_.address);
+        if (address) {
             end_connections(*address);
         }
         const bool removed =
             run("if_down_cmd", commands_.remove_address, kAddressCommandTimeout, true) || device() == 0;
+        if (removed && address) {
+            end_connections(*address); // clients have connected while the command ran
+        }
         if (removed) {
             unlink(commands_.marker_file.c_str());
             watchdog_.address_here.store(false, std::memory_order_release);
@@ -336,19 +357,30 @@ VirtualAddress::VirtualAddress(Parts parts)
     : parts_(parts), watchdog_(parts.shared.watchdog()), address_(configured_virtual_address(parts.config)),
       trusted_(parts.title, parts.watch, watchdog_), commands_(parts.title, parts.watch) {}
 
-void VirtualAddress::begin(int64_t led_until_us) {
+void VirtualAddress::begin(const Inheritance &inheritance) {
     if (!parts_.config.use_watchdog) {
         return;
     }
     if (address_) {
         held_.emplace(*address_, parts_.config, watchdog_);
     }
-    // No other machine takes the address before then, because this one keeps reporting that it has it.
-    inherited_until_us_ = led_until_us == 0 ? 0 : led_until_us + std::chrono::microseconds(kAddressMaxLifetime).count();
+    if (held_ && inheritance.is_pending()) {
+        held_->inherit_clients();
+        is_inherited_ = inheritance.led_until_us != 0;
+    }
     leftover_ = LeaderCommands::from(parts_.config).has_marker();
     watchdog_.address_here.store(leftover_, std::memory_order_release);
     timer_.arm<&VirtualAddress::update>(parts_.loop, kUpdatePeriod, this, true);
     update();
+}
+
+bool VirtualAddress::settle(bool gives_up) {
+    if (held_) {
+        held_->forget_if_expired();
+        is_inherited_ = is_inherited_ && !gives_up;
+        update();
+    }
+    return !is_inherited_;
 }
 
 void VirtualAddress::stop() { ends_us_ = std::min(ends_us_, monotonic_now_us() + kShutdownGrace.count()); }
@@ -369,11 +401,8 @@ void VirtualAddress::update() {
     if (may_take) {
         watchdog_.address_possible = true;
     }
-    // An inherited address is neither renewed nor dropped. If the kernel removes it, its connections only wait.
-    if (now_us < watchdog_.leads_until_us || now_us >= ends_us_) {
-        inherited_until_us_ = 0;
-    }
-    if (held_ && (!by_command() || held_->is_here()) && now_us >= inherited_until_us_) {
+    is_inherited_ = is_inherited_ && awaits_next_leader(may_take, now_us);
+    if (held_ && (!by_command() || held_->is_here()) && !is_inherited_) {
         held_->update(now_us < ends_us_ && !by_command() && (may_take || held_->is_here()));
     }
     run_commands(is_due(now_us) && (may_take || !address_ || commands_.running()), now_us);
@@ -395,6 +424,16 @@ void VirtualAddress::update() {
     watchdog_.unfit_to_lead.store(parts_.config.is_witness() || leaves || fails ||
                                       watchdog_.cut_off.load(std::memory_order_acquire),
                                   std::memory_order_release);
+}
+
+// An inherited address is neither renewed nor dropped. If the kernel removes it, its connections only wait, and go on
+// if this pgbalancer takes it again.
+bool VirtualAddress::awaits_next_leader(bool may_take, int64_t now_us) {
+    const bool leads = now_us < watchdog_.leads_until_us;
+    held_->forget_if_expired();
+    WatchdogView view;
+    const bool follows = watchdog_.view.read(view) && view.leader >= 0 && view.leader != view.self;
+    return !may_take && !(leads && held_->is_here()) && !follows && now_us < ends_us_;
 }
 
 // Returns true if the leader's commands should be in effect: this instance leads, and has or may take the address.

@@ -12,12 +12,14 @@
 #include "main/address/network_device.h"
 #include "main/address/trusted_servers.h"
 #include "main/process/child_process.h"
+#include "main/process/inheritance.h"
 #include "shm/shared_state.h"
 #include "shm/watchdog_layout.h"
 
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
@@ -33,6 +35,12 @@ class HeldAddress {
 
     // Takes, renews or drops the address as needed. If `wanted` is false, even the leader drops the address.
     void update(bool wanted);
+
+    // After an upgrade: the former program's clients may be connected to the address, which may have expired.
+    void inherit_clients();
+    void forget_if_expired();
+    // Returns how many clients were reset since the last call.
+    uint32_t take_disconnected() { return std::exchange(disconnected_, 0); }
 
     bool is_here() const { return here_; }
     // Returns true if the kernel may still have the address, also after a failed renewal or removal.
@@ -55,6 +63,8 @@ class HeldAddress {
     const bool may_set_;
     int device_ = 0; // the device that has the address, or had it last
     bool here_ = false;
+    bool has_clients_ = false; // see AddressView
+    uint32_t disconnected_ = 0;
     bool configured_ = false;
     int64_t expires_us_ = 0;     // when the kernel drops the address at the latest; 0 = it was removed
     int64_t listed_us_ = 0;      // when the devices' addresses were last listed
@@ -103,9 +113,13 @@ class VirtualAddress {
     };
     explicit VirtualAddress(Parts parts);
 
-    // Starts managing the address. Called when the service starts. After an upgrade, the former program's
-    // mandate lasted until `led_until_us`; otherwise that is 0.
-    void begin(int64_t led_until_us);
+    // Starts managing the address. Called when the service starts.
+    void begin(const Inheritance &inheritance);
+    // After an upgrade of the leader, the address and its clients are left alone until it is known which pgbalancer
+    // leads next. Returns true once the address is kept, or its clients are reset. `gives_up` ends the wait.
+    bool settle(bool gives_up);
+    // Returns how many clients were reset since the last call, because the address left this machine.
+    uint32_t take_disconnected() { return held_ ? held_->take_disconnected() : 0; }
     // Called when a shutdown begins. The address stays for five seconds at most, so that clients still get the shutdown
     // error.
     void stop();
@@ -118,6 +132,7 @@ class VirtualAddress {
 
   private:
     void update();
+    bool awaits_next_leader(bool may_take, int64_t now_us);
     bool is_due(int64_t now_us) const;
     void run_commands(bool wanted, int64_t now_us);
     void limit_lifetime(int64_t now_us);
@@ -130,8 +145,8 @@ class VirtualAddress {
     const std::optional<PeerAddress> address_;
     std::optional<HeldAddress> held_; // empty if this instance has no virtual address
     TimerEvent timer_;
-    int64_t inherited_until_us_ = 0; // until then, the former program's address waits for a new mandate
-    int64_t ends_us_ = kForEver;     // from this time on, the address is dropped even by the leader
+    bool is_inherited_ = false;  // see settle()
+    int64_t ends_us_ = kForEver; // from this time on, the address is dropped even by the leader
 
     TrustedServers trusted_;
 

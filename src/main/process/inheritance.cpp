@@ -82,6 +82,7 @@ uint32_t carry_manifest(StateArchive &archive, Inheritance &own) {
     archive.field(20, own.led_term);
     archive.field(21, own.led_until_us);
     archive.field(22, own.defaults_digest);
+    archive.field(23, own.disconnected);
     return version;
 }
 
@@ -158,6 +159,27 @@ Status Inheritance::seal() {
     }
     manifest = sealed->release();
     return Ok{};
+}
+
+// Reads the manifest again, because the start has taken parts of this object.
+void Inheritance::amend_manifest(const std::function<void(Inheritance &)> &change) {
+    UniqueFd former(manifest);
+    auto text = read_sealed_text(former);
+    Inheritance copy;
+    if (text) {
+        StateArchive archive(StateArchive::Scope::upgrade, *text);
+        carry_manifest(archive, copy);
+        wipe(text->data(), text->size());
+        change(copy);
+    }
+    manifest = text && copy.seal() ? copy.manifest : former.release();
+}
+
+void Inheritance::note_disconnected(uint32_t clients) {
+    const uint32_t ended = std::min(clients, sessions);
+    sessions -= ended;
+    ended_sessions += ended;
+    disconnected += clients;
 }
 
 Error Inheritance::execute(int file, const char *command) const {

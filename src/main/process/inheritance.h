@@ -10,6 +10,7 @@
 #include "common/unique_fd.h"
 #include "config/config_loader.h"
 
+#include <functional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -62,6 +63,7 @@ struct Inheritance {
     uint32_t last_connection_number = 0;
     uint32_t sessions = 0;
     uint32_t ended_sessions = 0;
+    uint32_t disconnected = 0; // clients that were reset because the virtual address left; see note_disconnected()
     bool had_primary = false;
     bool has_served = false;
     uint64_t led_term = 0;    // of the watchdog; 0 unless this pgbalancer is the leader
@@ -77,6 +79,10 @@ struct Inheritance {
 
     // Writes the manifest.
     Status seal();
+    // Replaces the manifest with a changed copy, for fall_back(). After a failure, the manifest is as it was.
+    void amend_manifest(const std::function<void(Inheritance &)> &change);
+    // Counts these clients' sessions as ended.
+    void note_disconnected(uint32_t clients);
     // Replaces this process's program with the open file, and passes the descriptors. Returns only on failure.
     Error execute(int file, const char *command = nullptr) const;
     // Executes the former program. Returns if can_fall_back() is false, or that fails too.

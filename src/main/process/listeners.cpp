@@ -9,6 +9,7 @@
 #include <cstring>
 #include <grp.h>
 #include <iterator>
+#include <netinet/in.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -77,6 +78,12 @@ bool may_skip_socket_directory(const Config &config, const std::string &director
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
 }
 
+void allow_foreign_source(const Config &config, int socket) {
+    if (const int on = 1; config.use_watchdog && !config.delegate_ip.empty()) {
+        (void)setsockopt(socket, IPPROTO_IP, IP_TRANSPARENT, &on, sizeof on); // also for an IPv6 socket
+    }
+}
+
 Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time, KeptDescriptors *kept) {
     const auto deadline = monotonic_now() + retry_time;
     Listeners listeners(kept);
@@ -102,6 +109,7 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     }
     for (const Socket &socket : listeners.sockets_) { // clients may connect before a worker runs
         set_tcp_options(socket.fd.get(), config.tcp_timeouts());
+        allow_foreign_source(config, socket.fd.get());
     }
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
@@ -122,6 +130,9 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
         if (!opened) {
             return make_error("REST API: {}", opened.error().message);
+        }
+        for (const Socket &socket : listeners.sockets_) {
+            allow_foreign_source(config, socket.fd.get());
         }
         // A socket conflict is not fatal: another pgbalancer may use the same port on another address.
         for (const std::string &directory : config.unix_socket_directories) {

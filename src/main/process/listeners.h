@@ -22,6 +22,10 @@ namespace pgbalancer {
 // entry is writable. PostgreSQL's socket directory may disappear when its package is removed.
 bool may_skip_socket_directory(const Config &config, const std::string &directory);
 
+// Lets a TCP socket send although its address has left this machine, so that its client can be sent a reset
+// (IP_TRANSPARENT in ip(7)). Accepted sockets inherit this. Does nothing without delegate_ip or the rights to set it.
+void allow_foreign_source(const Config &config, int socket);
+
 class Listeners {
   public:
     // Opens the listeners for SQL clients. Waits up to `retry_time` for a port or socket that is in use, because the

@@ -81,7 +81,7 @@ struct Instance {
     // With what is configured now.
     void begin() {
         address_here.emplace(VirtualAddress::Parts{.loop = loop, .shared = *shared, .title = title, .config = config});
-        address_here->begin(0);
+        address_here->begin({});
     }
     void lead(std::chrono::microseconds how_long = 1h, std::chrono::microseconds free_in = 0s) {
         watchdog.address_free_us = monotonic_now_us() + free_in.count();
