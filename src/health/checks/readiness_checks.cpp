@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "config/pool_capacity.h"
+#include "health/checks/settings_stamp.h"
 #include "pgclient/instances.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"
@@ -256,9 +257,33 @@ void ConditionWatch::begin_queries() {
     if (costly) {
         refused_.clear();
     }
+    asked_stamp_.clear();
+    if (!connection_.is_superuser() || (!costly && stored_stamp_.empty())) {
+        choose_conditions(costly, true);
+        return;
+    }
+    // One condition reads both the files and the defaults of roles and databases.
+    const std::string query = fmt::format(
+        "SELECT concat(({}), sha256(textsend(string_agg(s::text, '' ORDER BY s::text)))) FROM pg_db_role_setting s",
+        kSettingsStamp);
+    connection_.query(query, NodeConnection::kNoDeadline, [this, costly](const PGresult &result) {
+        const std::vector<std::string> row = result_single_row(result);
+        asked_stamp_ = row.empty() ? "" : row.front();
+        if (connection_.is_idle()) {
+            choose_conditions(costly, costly || asked_stamp_ != stored_stamp_);
+        }
+    });
+}
+
+void ConditionWatch::choose_conditions(bool costly, bool reads_files) {
+    read_files_ = reads_files;
     const bool monitor = may_monitor(last_answers(shared_, index_));
     asked_ = conditions_in({.superuser = connection_.is_superuser(), .costly = costly, .monitor = monitor});
-    std::erase_if(asked_, [this](std::string_view condition) { return refused_.contains(condition); });
+    std::erase_if(asked_, [&](std::string_view condition) {
+        return refused_.contains(condition) ||
+               (!reads_files &&
+                conditions_query(backend(), std::span(&condition, 1)).find("pg_file_settings") != std::string::npos);
+    });
     queries_.assign(1, asked_);
     answers_.clear();
     send_query();
@@ -303,7 +328,12 @@ void ConditionWatch::store() {
         answers_.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
     } else if (!earlier.empty()) {
         costly_queried_at_ = 0ns;
+        if (!read_files_) { // the answers of the former role are dropped, so these would be incomplete
+            queried_at_ = 0ns;
+            return;
+        }
     }
+    stored_stamp_ = asked_stamp_;
     store_answers(shared_, index_, answers_);
     log_changes();
 }

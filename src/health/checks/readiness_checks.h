@@ -69,7 +69,9 @@ class LoginChecker {
 // ConditionWatch runs the query of the table of conditions (failover/conditions.h) on one server, stores the answers in
 // shared memory, and logs each problem of the node when it begins and when it ends. It asks every 10 s, after any node
 // has changed its state, and every second while commits wait. If the server refuses the query, each condition is asked
-// separately. The refused ones are then left out for five minutes, because the server logs each error.
+// separately. The refused ones are then left out for five minutes, because the server logs each error. The
+// conditions that parse the configuration files are asked only with the costly ones, or after a change
+// (settings_stamp.h).
 class ConditionWatch {
   public:
     // `index` is the node's index in `config.backends`. All arguments must outlive this object.
@@ -84,6 +86,7 @@ class ConditionWatch {
     std::optional<LoginPurpose> working_login() const;
     void log_changes();
     void begin_queries();
+    void choose_conditions(bool costly, bool reads_files);
     void send_query();
     void on_result(const PGresult &result);
     void store();
@@ -98,10 +101,13 @@ class ConditionWatch {
     std::chrono::nanoseconds costly_queried_at_{0};
     bool commits_wait_ = false;
     bool queried_as_superuser_ = false; // the last query ran as a superuser
+    bool read_files_ = false;           // the last query included the conditions that parse the configuration files
     bool failure_logged_ = false;
     std::vector<std::span<const std::string_view>> queries_; // the parts of asked_ that are still unanswered
     std::vector<std::string_view> asked_;                    // the conditions of the current round
     Answers answers_;                                        // the answers of the current round
+    std::string asked_stamp_;                                // of the settings, when the current round began
+    std::string stored_stamp_;                               // likewise for the stored answers; empty = not known
     std::set<std::string_view> refused_;
     std::map<std::string_view, std::string> logged_; // the logged message of each current problem, by condition name
     TimerEvent period_;

@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/successor.h"
+#include "health/checks/settings_stamp.h"
 #include "pgclient/server_text.h"
 
 namespace pgbalancer {
@@ -16,36 +17,38 @@ constexpr std::chrono::milliseconds kKeeperPoll = 10ms; // reads only shared mem
 constexpr std::chrono::milliseconds kKeeperPollWhileOff = 1s;
 constexpr std::chrono::milliseconds kKeeperRetry = 100ms;
 constexpr std::chrono::milliseconds kKeeperLateRetry = 1s;
-constexpr int kLastingFailures = 5; // fewer are usual while the primary is being lost
+constexpr std::chrono::milliseconds kBrokenFilesPeriod = 10s; // the stamp may not cover the file that has the error
+constexpr int kLastingFailures = 5;                           // fewer are usual while the primary is being lost
 
 // Keepers find each other's sessions by this name, so every release must use it.
 constexpr const char *kKeeperName = "pgbalancer synchronous_mode";
 constexpr const char *kResetList = "ALTER SYSTEM RESET synchronous_standby_names";
 constexpr const char *kReloadList = "SELECT pg_catalog.pg_reload_conf()";
 
-// One row for each WAL sender, or one without a sender. After a syntax error or an unknown name, the server loads
-// nothing from its files. A removed setting that needs a restart is no such error. Fails on a standby.
-constexpr const char *kPrepareSample = R"sql(PREPARE pgbalancer_synchronous AS
-WITH files AS MATERIALIZED (
-  SELECT (array_agg(setting ORDER BY seqno DESC) FILTER (WHERE lower(name) = 'synchronous_standby_names'))[1] AS list,
-    bool_or(name IS NULL AND error NOT LIKE '%cannot be changed without restarting the server'
-      OR error = 'unrecognized configuration parameter') AS broken FROM pg_file_settings),
-activity AS MATERIALIZED (
+// After a syntax error or an unknown name, the server loads nothing from its files. A removed setting that needs a
+// restart is no such error.
+constexpr const char *kReadFiles = R"sql(
+SELECT (array_agg(setting ORDER BY seqno DESC) FILTER (WHERE lower(name) = 'synchronous_standby_names'))[1],
+  bool_or(name IS NULL AND error NOT LIKE '%cannot be changed without restarting the server'
+    OR error = 'unrecognized configuration parameter') FROM pg_file_settings)sql";
+
+// One row for each WAL sender, or one without a sender. Fails on a standby.
+constexpr std::string_view kPrepareSample = R"sql(PREPARE pgbalancer_synchronous AS
+WITH activity AS MATERIALIZED (
   SELECT bool_or(wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')) AS is_current,
     bool_or(wait_event = 'SyncRep' AND wait_event_type = 'IPC') AS commits_wait,
     count(pg_terminate_backend(pid)) FILTER (
       WHERE application_name = current_setting('application_name') AND pid <> pg_backend_pid()) > 0 AS has_rivals
   FROM pg_stat_get_activity(NULL))
-SELECT current_setting('synchronous_standby_names'), files.list, files.broken,
+SELECT current_setting('synchronous_standby_names'), ({}),
   current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals,
   r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority, r.flush_lsn,
   pg_current_wal_flush_lsn()
-FROM files, activity LEFT JOIN pg_stat_replication r ON true)sql";
+FROM activity LEFT JOIN pg_stat_replication r ON true)sql";
 
 enum class SampleColumn : uint8_t {
     list,
-    in_files,
-    broken_files,
+    files_stamp,
     allow_alter_system,
     is_current,
     commits_wait,
@@ -67,16 +70,12 @@ std::optional<PrimarySample> parse_sample(const PGresult &result) {
     const auto text = [&](SampleColumn column, int row = 0) {
         return std::string(result_value(result, row, static_cast<int>(column)));
     };
-    const bool is_broken = text(broken_files) == "t";
     PrimarySample sample{.time_us = monotonic_now_us(),
                          .list = text(list),
-                         .in_files = text(is_broken ? list : in_files),
                          .checkpointer_is_current = text(is_current) == "t" || text(commits_wait) == "t",
                          .commits_wait = text(commits_wait) == "t",
                          .has_rivals = text(has_rivals) != "f",
-                         .obstacle = is_broken ? "the primary's configuration files have an error"
-                                     : text(allow_alter_system) == "off" ? "allow_alter_system is off"
-                                                                         : ""};
+                         .obstacle = text(allow_alter_system) == "off" ? "allow_alter_system is off" : ""};
     for (int row = 0; row < PQntuples(&result); row++) {
         sample.flushed_lsn = parse_lsn(text(flushed_lsn, row)).value_or(0);
         if (!text(pid, row).empty()) {
@@ -127,7 +126,8 @@ void SynchronousSession::poll() {
         retry_at_ = 0ns;
     }
     if (node >= 0 && primary_.is_closed() && monotonic_now() >= retry_at_) {
-        primary_.open(target_of(node), deadline(), [this] { execute(kPrepareSample); });
+        files_ = {};
+        primary_.open(target_of(node), deadline(), [this] { execute(fmt::format(kPrepareSample, kSettingsStamp)); });
     } else if (primary_.is_idle() && standbys_.empty() && keeper_.begin_sample(monotonic_now_us())) {
         if (primary_.is_superuser()) {
             primary_.run_prepared("pgbalancer_synchronous", deadline(),
@@ -139,11 +139,33 @@ void SynchronousSession::poll() {
 }
 
 void SynchronousSession::on_sample(const PGresult &result) {
-    if (const auto sample = parse_sample(result); sample && primary_.is_idle()) {
-        take(*sample);
-    } else {
+    const auto sample = parse_sample(result);
+    if (!sample || !primary_.is_idle()) {
         fail(result_error(result));
+        return;
     }
+    const std::string stamp(result_value(result, 0, static_cast<int>(SampleColumn::files_stamp)));
+    if (stamp == files_.stamp && !(files_.is_broken && monotonic_now() - files_.read_at >= kBrokenFilesPeriod)) {
+        take_with_files(*sample);
+        return;
+    }
+    primary_.query(kReadFiles, deadline(), [this, sample, stamp](const PGresult &answer) {
+        const std::vector<std::string> row = result_single_row(answer);
+        if (row.size() != 2 || !primary_.is_idle()) {
+            fail(result_error(answer));
+            return;
+        }
+        files_ = {.stamp = stamp, .read_at = monotonic_now(), .list = row[0], .is_broken = row[1] == "t"};
+        take_with_files(*sample);
+    });
+}
+
+void SynchronousSession::take_with_files(PrimarySample sample) {
+    sample.in_files = files_.is_broken ? sample.list : files_.list;
+    if (files_.is_broken) {
+        sample.obstacle = "the primary's configuration files have an error";
+    }
+    take(sample);
 }
 
 void SynchronousSession::take(const PrimarySample &sample) {

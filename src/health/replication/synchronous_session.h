@@ -26,6 +26,7 @@ class SynchronousSession {
     NodeTarget target_of(int node) const;
     NodeConnection::Deadline deadline() const;
     void on_sample(const PGresult &result);
+    void take_with_files(PrimarySample sample);
     void take(const PrimarySample &sample);
     void execute(const std::string &statement, std::function<void()> then = {});
     void alter(const std::string &statement);
@@ -40,6 +41,12 @@ class SynchronousSession {
     std::function<void()> on_proposal_;
     SynchronousKeeper keeper_;
     NodeConnection primary_;
+    struct Files { // what the primary's configuration files said when they had this kSettingsStamp
+        std::string stamp = {};
+        std::chrono::nanoseconds read_at{0};
+        std::string list = {};
+        bool is_broken = false;
+    } files_;
     std::list<NodeConnection> standbys_; // while the mode is being turned off
     std::list<NodeConnection> sleepers_; // to standbys that are being woken; samples do not wait for these
     int node_ = -1;                      // the node of `primary_`

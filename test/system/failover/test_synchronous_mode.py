@@ -1,6 +1,7 @@
 """With synchronous_mode, no automatic failover loses an acknowledged commit, and no lost standby stops the commits for long."""
 
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -388,6 +389,28 @@ def test_standbys_with_one_name_do_not_count(moving, guard):
     await_health(balancer, "degraded", "no failover is possible")
     await_obstacle(balancer, "without a synchronous standby")
     assert writes(balancer)
+
+
+@two_servers
+def test_the_configuration_files_are_parsed_only_after_a_change(moving, guard):
+    """The server logs an absent file each time."""
+    primary = moving.primary
+    with (primary.data / "postgresql.conf").open("a") as conf:
+        conf.write("include_if_exists = 'absent.conf'\n")
+    balancer = guard(synchronous_mode="on")
+    await_holders(balancer, 1)
+
+    weights = itertools.count(2)
+
+    def is_quiet() -> bool:
+        before = primary.log_text().count("absent.conf")
+        ctl(balancer, "weight", "1", str(next(weights)))  # after any change of a node, the conditions are asked again
+        await_samples(primary, 10)
+        return before > 0 and primary.log_text().count("absent.conf") == before
+
+    await_condition(is_quiet, 20, "the primary logs nothing")
+    primary.set(synchronous_commit="local")
+    await_condition(lambda: "synchronous_commit" in balancer.log_text(), 30, "the edit is noticed without a reload")
 
 
 @two_servers
