@@ -1,7 +1,8 @@
 // rolling_restart.cpp: `bctl nodes restart --all` restarts the standbys one by one, and then the primary.
 //
 // Each step is an ordinary operation, and begins only while all standbys stream. A switchover restarts the primary, as
-// a standby. The primary is restarted in place if no switchover is possible, or if it must come first.
+// a standby. The primary is restarted in place if no switchover is possible, if a switchover would lose a logical
+// replication slot, or if the primary must come first.
 #include "bctl/session.h"
 #include "common/text_table.h"
 #include "ipc/operation_hints.h"
@@ -24,7 +25,8 @@ struct NodeState {
     int64_t id = -1;
     bool is_primary = false;
     bool may_switch_over = false;
-    bool follows_primary = false; // false for a standby that streams from another standby
+    bool keeps_logical_slots = true; // as the primary, the node would have all logical slots
+    bool follows_primary = false;    // false for a standby that streams from another standby
     std::optional<bool> pending;
     std::string checked_at;
     std::string problem; // such as "is down"; empty if the node works
@@ -41,6 +43,7 @@ CommandResult<NodeState> get_node_state(ApiClient &api, int64_t id) {
     return NodeState{.id = id,
                      .is_primary = node->member("is_primary").boolean() == true,
                      .may_switch_over = node->member("may_switch_over").boolean() == true,
+                     .keeps_logical_slots = node->member("keeps_logical_slots").boolean() != false,
                      .follows_primary = !text("replication_state").empty(),
                      .pending = node->member("pending_restart").boolean(),
                      .checked_at = text("last_health_check"),
@@ -145,27 +148,34 @@ class RollingRestart {
             }
         }
         std::stable_partition(remaining_.begin(), remaining_.end(), [this](int64_t id) { return id != primary_; });
-        switchover_ = plan_switchover();
         return Ok{};
     }
 
     // Returns the body of the switchover request, or nullopt if no switchover is possible. pgbalancer chooses the
-    // successor, except in a cascade, which keeps its shape only if a direct standby is promoted.
+    // successor, unless only some standbys have the logical slots, or a cascade needs a direct standby to keep its
+    // shape.
     std::optional<Json> plan_switchover() const {
         NodeStates able = nodes_;
         std::erase_if(able, [](const NodeState &node) { return !node.may_switch_over; });
         if (std::erase_if(able, [](const NodeState &node) { return node.is_primary; }) == 0 || able.empty()) {
             return std::nullopt;
         }
-        const auto direct = std::ranges::find_if(able, &NodeState::follows_primary);
-        return direct == able.end() || std::ranges::all_of(able, &NodeState::follows_primary)
-                   ? Json::object()
-                   : Json::object({{"node_id", direct->id}});
+        const size_t candidates = able.size();
+        std::erase_if(able, [](const NodeState &node) { return !node.keeps_logical_slots; });
+        if (able.empty()) {
+            show_step("not switching over, because the standbys lack a logical replication slot of the primary");
+            return std::nullopt;
+        }
+        if (std::ranges::any_of(able, &NodeState::follows_primary)) {
+            std::erase_if(able, [](const NodeState &node) { return !node.follows_primary; });
+        }
+        return able.size() == candidates ? Json::object() : Json::object({{"node_id", able.front().id}});
     }
 
     Step restart_next() {
         int64_t id = remaining_.front();
-        Step done = id == primary_ && switchover_ ? switch_over(*switchover_) : restart(id);
+        const std::optional<Json> switchover = id == primary_ ? plan_switchover() : std::nullopt;
+        Step done = switchover ? switch_over(*switchover) : restart(id);
         if (!done && done.error().message.ends_with(kRestartPrimaryFirst) && remaining_.back() == primary_) {
             show_step(done.error().message);
             id = primary_;
@@ -264,7 +274,6 @@ class RollingRestart {
     const CommandLine &line_;
     NodeStates nodes_; // all that are not detached
     int64_t primary_ = -1;
-    std::optional<Json> switchover_;
     std::vector<int64_t> remaining_; // the primary is last
     std::vector<int64_t> restarted_;
     std::vector<int64_t> skipped_;

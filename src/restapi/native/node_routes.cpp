@@ -178,6 +178,12 @@ bool may_switch_over(const ApiServer &api, const NodeReport &node) {
            obstacle_of(find_problems(last_answers(api.shared(), config)), node.index, hindrance).empty();
 }
 
+bool keeps_logical_slots(const ApiServer &api, const NodeReport &node) {
+    return std::ranges::none_of(find_problems(last_answers(api.shared(), api.config())), [&](const Problem &problem) {
+        return problem.node == node.index && problem.condition == "logical_slots";
+    });
+}
+
 Reply get_node(ApiServer &api, ApiCall &call) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto found = std::ranges::find(nodes, node_in_path(api, call), &NodeReport::index);
@@ -204,6 +210,7 @@ Reply get_node(ApiServer &api, ApiCall &call) {
             .set("streaming", streaming_json(api, node))
             .set("pending_restart", pending_restart_json(node))
             .set("may_switch_over", may_switch_over(api, node))
+            .set("keeps_logical_slots", keeps_logical_slots(api, node))
             .set("lsn", node.position.lsn == 0 ? Json() : Json(lsn_text(node.position.lsn)))
             .set("timeline", node.seen.timeline == 0 ? Json() : Json(node.seen.timeline))
             .set("server_version", version == 0 ? Json() : Json(version_name(version))));
