@@ -220,7 +220,8 @@ AcceptedHistory advance(const AcceptedHistory &accepted, const ServerHistory &pr
             add_newest(next.given_up, {.timeline = accepted.timeline,
                                        .writer = accepted.writer,
                                        .lsn = accepted.promotion.lsn,
-                                       .time_us = accepted.promotion.time_us});
+                                       .time_us = accepted.promotion.time_us,
+                                       .is_unacknowledged = accepted.promotion.is_proven});
         }
     }
     next.system_identifier = primary.system_identifier != 0 ? primary.system_identifier : accepted.system_identifier;

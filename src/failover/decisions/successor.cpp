@@ -478,15 +478,17 @@ class SuccessorChoice {
     Succession result_;
 };
 
-// Returns true if the last primary has answered that no default of synchronous_commit bypasses the standbys.
-bool commits_wait_by_default(const SharedState &shared) {
-    const int primary = shared.primary_node() >= 0 ? shared.primary_node() : shared.former_primary();
-    const Answers answers = primary >= 0 ? last_answers(shared, primary) : Answers();
-    const auto found = answers.find("asynchronous_default");
-    return found != answers.end() && found->second.empty();
-}
-
 } // namespace
+
+bool commits_wait_by_default(const SharedState &shared, int substitute) {
+    for (const int node : {shared.primary_node() >= 0 ? shared.primary_node() : shared.former_primary(), substitute}) {
+        const Answers answers = node >= 0 ? last_answers(shared, node) : Answers();
+        if (const auto found = answers.find("asynchronous_default"); found != answers.end()) {
+            return found->second.empty();
+        }
+    }
+    return false;
+}
 
 std::string node_label(const BackendConfig &backend) {
     return fmt::format("node {} ({}:{})", backend.id, backend.hostname, backend.port);

@@ -2,6 +2,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/operations/steps.h"
+#include "ipc/operation_hints.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
@@ -127,6 +128,7 @@ constexpr auto kDemotionPoll = 10ms;
 constexpr auto kQuickPoll = 2ms;   // short polling interval, because clients are waiting
 constexpr auto kScriptPoll = 10ms; // must match the sleep in restart_script()
 constexpr auto kStreamTime = 30000ms;
+constexpr auto kLastWalTime = 20000ms; // for the shutdown checkpoint in a hand-over
 constexpr std::chrono::milliseconds kFirstQueryTimeout = 100ms;
 // After this time the old primary is polled too, because its WAL format may be unknown to ends_with_shutdown().
 constexpr auto kPollPrimaryAfter = 500ms;
@@ -182,9 +184,11 @@ std::vector<unsigned char> from_hex(const std::string &text) {
 } // namespace
 
 Demotion::Demotion(RunningOperation &op, int primary, int successor)
-    : op_(op), primary_(primary), successor_(successor), method_(!op.config.demote_command.empty() ? StopMethod::command
-                                                                 : op.config.switchover_via_sql    ? StopMethod::sql
-                                                                                                : StopMethod::none) {}
+    : op_(op), primary_(primary), successor_(successor),
+      method_(op.hands_over                       ? StopMethod::hand_over
+              : !op.config.demote_command.empty() ? StopMethod::command
+              : op.config.switchover_via_sql      ? StopMethod::sql
+                                                  : StopMethod::none) {}
 
 Status Demotion::prepare() {
     if (method_ == StopMethod::none) {
@@ -217,7 +221,8 @@ Status Demotion::prepare() {
     if (Status cleared = clear_recovery_targets(op_, primary_); !cleared) {
         return cleared;
     }
-    return set_primary(op_, primary_, *conninfo, provide_slot(op_, primary_, successor_, *name, HoldWal::when_used));
+    const HoldWal hold = op_.hands_over ? HoldWal::now : HoldWal::when_used;
+    return set_primary(op_, primary_, *conninfo, provide_slot(op_, primary_, successor_, *name, hold));
 }
 
 Status Demotion::query_wal_layout() {
@@ -272,6 +277,7 @@ Result<std::string> Demotion::stop(const std::function<void()> &successor_is_rea
     switch (method_) {
     case StopMethod::sql: return restart_as_standby();
     case StopMethod::command: return stop_by_command(successor_is_ready);
+    case StopMethod::hand_over: return stop_until_boot();
     case StopMethod::none: break;
     }
     return flushed_position();
@@ -326,6 +332,26 @@ Result<std::string> Demotion::restart_as_standby() {
         return make_error("{} did not restart as a standby", op_.name(primary_));
     }
     return received ? std::string() : last_byte_;
+}
+
+// A program of COPY runs in the data directory. SIGINT is a fast shutdown.
+Result<std::string> Demotion::stop_until_boot() {
+    const Status begun = op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'read -r pid <postmaster.pid && "
+                                               "touch standby.signal && sync . && kill -INT $pid'");
+    // The server may end before it has answered.
+    if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
+        return begun.error();
+    }
+    bool received = false;
+    const auto over = [&] {
+        received = successor_has_all_wal();
+        return received || op_.is_lost(successor_) || op_.reporter.must_stop();
+    };
+    (void)op_.await(over, kLastWalTime, kQuickPoll);
+    if (!received) {
+        return make_error("{} has not received the last WAL of {}", op_.name(successor_), op_.name(primary_));
+    }
+    return std::string();
 }
 
 // Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
@@ -394,7 +420,17 @@ Error Demotion::stop_second_primary() {
         fact + (stopped ? ", and was stopped; recover the node" : "; stop that server at once, then recover the node")};
 }
 
+// `pgbalancer hand-over` removes standby.signal of a stopped server.
+Status Demotion::resume_after_hand_over() {
+    return op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'")
+               ? Status(Ok{})
+               : make_error("{} {}", op_.name(primary_), kStartsAsPrimary);
+}
+
 Status Demotion::resume() {
+    if (method_ == StopMethod::hand_over) {
+        return resume_after_hand_over();
+    }
     const auto timeout = op_.config.failover_command_timeout;
     if (method_ == StopMethod::command) {
         if (const auto ended = op_.run_demote_command(successor_, "resume"); !ended) {

@@ -143,7 +143,7 @@ RunningOperation::RunningOperation(OperationContext &context, Surroundings &surr
       force(context.force), terminate(context.terminate), system_identifier(context.system_identifier),
       restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
       given_up_us(context.given_up_us), left_behind_at(context.left_behind_at), cascading(context.cascading),
-      lost_primary(find_lost_primary(context)) {}
+      hands_over(context.hands_over), lost_primary(find_lost_primary(context)) {}
 
 bool RunningOperation::await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
                              std::chrono::milliseconds interval) {
@@ -323,6 +323,10 @@ Status reload_server(RunningOperation &op, int node) { return op.execute(node, "
 int run_operation(OperationContext context) { return run_operation(context, *real_surroundings(context)); }
 
 int run_operation(OperationContext &context, Surroundings &surroundings) {
+    if (context.hands_over) {
+        constexpr std::chrono::milliseconds kHandOverDrainTime{1000};
+        context.config.switchover_drain_timeout = std::min(context.config.switchover_drain_timeout, kHandOverDrainTime);
+    }
     RunningOperation op(context, surroundings);
     if (!context.obstacle.empty()) {
         return op.reporter.fail(context.obstacle);

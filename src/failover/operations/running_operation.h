@@ -92,6 +92,7 @@ class RunningOperation {
     const int64_t given_up_us;
     const int left_behind_at;
     const std::vector<int> cascading;
+    const bool hands_over;
     // The primary that the operation replaces, or -1. Unlike operation.old_primary, it is also known if that server has
     // been down since pgbalancer started.
     const int lost_primary;

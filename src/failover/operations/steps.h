@@ -77,7 +77,8 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
 //
 // This uses demote_command, or else SQL (switchover_via_sql). With SQL the server restarts itself at once and follows
 // the successor even before the promotion, which does not wait for that restart. With neither, the server keeps
-// running, and only pgbalancer's hold on its clients prevents writes.
+// running, and only pgbalancer's hold on its clients prevents writes. In a hand-over, the server is stopped by SQL, and
+// the next boot of its machine starts it.
 class Demotion {
   public:
     Demotion(RunningOperation &op, int primary, int successor);
@@ -104,7 +105,7 @@ class Demotion {
     bool leaves_primary_running() const { return method_ == StopMethod::none; }
 
   private:
-    enum class StopMethod { none, command, sql };
+    enum class StopMethod { none, command, sql, hand_over };
     enum class Role { unknown, primary, standby };
 
     Status query_wal_layout();
@@ -113,6 +114,8 @@ class Demotion {
     Error stop_second_primary();
     Status send_script_command(const std::string &text);
     Result<std::string> restart_as_standby();
+    Result<std::string> stop_until_boot();
+    Status resume_after_hand_over();
     bool successor_has_all_wal();
     Role query_role();
 

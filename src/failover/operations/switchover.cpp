@@ -249,6 +249,8 @@ class Switchover {
         std::string outcome = fmt::format("{} is the primary", op_.name(successor_));
         if (demotion_.leaves_primary_running()) {
             outcome += fmt::format("; {} was left running and needs recovery", op_.name(primary_));
+        } else if (op_.hands_over) {
+            outcome += fmt::format("; {} is stopped, and will start as a standby", op_.name(primary_));
         } else if (Status started = demotion_.start(); !started) {
             outcome += "; " + started.error().message;
         }

@@ -57,7 +57,10 @@ struct OperationContext {
     int64_t given_up_us = 0;         // auto_recovery must not overwrite commits after this time; 0 = no limit
     int left_behind_at = -1;         // a recovery ends only a cascade from this former primary; -1 = it ends any
     std::vector<int> cascading = {}; // the standbys that stream from another server than the last primary
-    std::string obstacle = {};       // if not empty, the operation fails at once with this message
+    // The primary's machine is shutting down, and starts no service for a command. So the switchover stops the server
+    // by SQL, and leaves its start as a standby to the next boot. Transactions get only a moment to end.
+    bool hands_over = false;
+    std::string obstacle = {}; // if not empty, the operation fails at once with this message
 };
 
 // Runs the operation, reports its outcome to the supervisor, and returns the process's exit code.

@@ -116,6 +116,10 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 // Copies into `facts` the node's problems that hinder its promotion.
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_switchover);
 
+// Returns true if the last primary has answered that no default of synchronous_commit bypasses the standbys. If it has
+// not answered since pgbalancer started, the answer of the node `substitute` counts.
+bool commits_wait_by_default(const SharedState &shared, int substitute = -1);
+
 // Returns the rules for choosing a new primary. The caller adds the operator's options.
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary);
 

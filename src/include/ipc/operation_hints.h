@@ -1,4 +1,4 @@
-// operation_hints.h: words in the outcome of an operation that bctl acts on. Other releases of bctl depend on them.
+// operation_hints.h: words in the outcome of an operation that programs act on. Other releases depend on them.
 #pragma once
 
 #include "ipc/control_channel.h"
@@ -9,6 +9,15 @@ namespace pgbalancer {
 
 // A restart or switchover has stopped no server, because a standby cannot start with a lower limit than the primary's.
 inline constexpr std::string_view kRestartPrimaryFirst = "restart the primary with the lower value first";
+
+// A hand-over has stopped the primary, but has promoted no standby.
+inline constexpr std::string_view kStartsAsPrimary = "is stopped, and no standby has replaced it";
+
+// Returns true if pgbalancer-server has refused a recovery because of commits that only the server has, or may have.
+inline bool has_spared_commits(std::string_view outcome) {
+    return outcome.find(": the server has commits ") != std::string_view::npos ||
+           outcome.find(": the server has removed WAL that may hold commits ") != std::string_view::npos;
+}
 
 // Returns the commits that an operation which has just begun gives up, or an empty text.
 inline std::string_view warning_in(const AnswerBody &answer) {

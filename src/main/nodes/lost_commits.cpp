@@ -2,6 +2,7 @@
 
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "shm/node_report.h"
 
@@ -88,6 +89,15 @@ std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, 
                ? fmt::format("this gives up any commits that are only on {}, which has had its own history since {}",
                              nodes_text(shared, std::span(&node, 1)), parting_time(shared, table, node))
                : "";
+}
+
+std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node) {
+    for (const Problem &problem : find_problems(last_answers(shared, config))) {
+        if (problem.condition == "logical_slots" && (node < 0 || problem.node == node)) {
+            return fmt::format("node {}: {}", id_of_node(shared, problem.node), problem.message);
+        }
+    }
+    return {};
 }
 
 void record_loss(SharedState &shared, int node, const std::string &loss) {

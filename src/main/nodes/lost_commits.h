@@ -24,6 +24,9 @@ std::string loss_by_promotion(const SharedState &shared, const NodeTable &table,
 // `node` is overwritten with the primary's data.
 std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, int node);
 
+// Returns which logical replication slots a switchover to `node` (-1 = any standby) would lose, or an empty text.
+std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node);
+
 // Logs the loss, and adds it to the history.
 void record_loss(SharedState &shared, int node, const std::string &loss);
 

@@ -5,6 +5,7 @@
 #include "common/log.h"
 #include "failover/commit_holders.h"
 #include "failover/conditions.h"
+#include "failover/successor.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -50,9 +51,8 @@ std::string_view NodeTable::why_not_overwritten(int index) const {
     return pgbalancer::why_not_overwritten(lineage_.history, server, at(index).own_wal);
 }
 
-int64_t NodeTable::given_up_us(int index) const {
-    const GivenUpTail *tail = find_tail(lineage_.history, server_history(index).timeline);
-    return tail == nullptr ? 0 : tail->time_us;
+const GivenUpTail *NodeTable::given_up_tail(int index) const {
+    return find_tail(lineage_.history, server_history(index).timeline);
 }
 
 bool NodeTable::cascades(int index) const {
@@ -369,10 +369,13 @@ void NodeTable::note_promotion(const PromotionEvent &event) {
     }
 }
 
-void NodeTable::choose_successor(int index) {
+void NodeTable::choose_successor(int index, bool is_checked) {
     const AcceptedHistory &history = lineage_.history;
     Promotion choice{.node = id(index), .time_us = wall_now_us()};
-    choice.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !commit_holders(shared_).may_miss_commits();
+    const CommitHolders holders = commit_holders(shared_);
+    choice.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !holders.may_miss_commits();
+    choice.is_proven =
+        is_checked && holders.needs_proof && holders.num_sync > 0 && commits_wait_by_default(shared_, index);
     if (!choice.gives_up_tail) {
         log_at(LogLevel::warning,
                "the synchronous standbys are not known, so the old primary may have acknowledged commits that node {} "

@@ -111,8 +111,9 @@ class NodeTable {
     // -- The promotion; see promotion_policy.h. The table notes by itself which node is the primary.
     const Promotion &promotion() const { return lineage_.history.promotion; }
     // Called before a failover or switchover promotes the node. Its new timeline is then accepted, and the WAL that it
-    // lacks is given up, unless it may hold synchronous commits.
-    void choose_successor(int index);
+    // lacks is given up, unless it may hold synchronous commits. `is_checked`: a failover without force has chosen the
+    // node.
+    void choose_successor(int index, bool is_checked = false);
     void note_promotion(const PromotionEvent &event);
 
     // -- From operations.
@@ -127,8 +128,8 @@ class NodeTable {
     int64_t complete_until_us(int index) const { return at(index).complete_until_us; }
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
-    // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
-    int64_t given_up_us(int index) const;
+    // Returns what a promotion gave up of the timeline of the node's server, or null.
+    const GivenUpTail *given_up_tail(int index) const;
     // Makes a promoted node the primary, overriding earlier health checks. `former` is the old primary, or -1.
     void promote(int index, int former);
     // Called when the node has been rebuilt as a standby and restarted. Forgets its earlier losses and its probation.

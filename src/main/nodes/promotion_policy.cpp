@@ -20,6 +20,8 @@ Promotion after_choice(const Promotion &before, const Promotion &choice) {
     Promotion next = moved_to(before.is_promised() ? Stage::promised : Stage::chosen, choice.node, before);
     next.lsn = choice.lsn != 0 ? choice.lsn : next.lsn;
     next.gives_up_tail = choice.gives_up_tail;
+    // The forced operation that completes a promise proves nothing itself. Writes have been held since the first proof.
+    next.is_proven = choice.is_proven || (before.is_promised() && next.is_proven);
     next.time_us = choice.time_us;
     return next;
 }

@@ -222,6 +222,7 @@ void map_fields(JsonFields &fields, GivenUpTail &tail) {
     fields.node("writer", tail.writer);
     fields.number("lsn", tail.lsn);
     fields.number("time_us", tail.time_us);
+    fields.rare_flag("unacknowledged", tail.is_unacknowledged);
 }
 
 namespace {
@@ -235,6 +236,7 @@ void map_successor(JsonFields &fields, AcceptedHistory &history) {
     fields.number("successor_lsn", promotion.lsn);
     fields.flag("gives_up_tail", promotion.gives_up_tail);
     fields.number("promotion_us", promotion.time_us);
+    fields.rare_flag("proven", promotion.is_proven);
     if (!fields.writing() && names_node(successor)) {
         promotion.node = successor;
         promotion.stage = promotion.time_us != 0 ? PromotionStage::chosen : PromotionStage::accepted;

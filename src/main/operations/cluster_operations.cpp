@@ -8,6 +8,7 @@
 #include "failover/commit_holders.h"
 #include "failover/operation.h"
 #include "failover/successor.h"
+#include "ipc/operation_hints.h"
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/lost_commits.h"
 #include "main/operations/operation_policy.h"
@@ -15,6 +16,7 @@
 #include "main/process/daemon.h"
 #include "main/process/subprocess.h"
 #include "main/requests/watchdog_client.h"
+#include "pgclient/logins.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -208,8 +210,10 @@ NextCheck ClusterOperations::check_rejoin() {
                           static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             Answers answers = last_answers(shared_, static_cast<int>(i));
-            standbys[i] = {.standby =
-                               seen.outcome == CheckOutcome::answered && seen.in_recovery && !has_no_source(answers),
+            // A standby without a source is meant to read an archive, unless it is the primary that was replaced.
+            const GivenUpTail *tail = parts_.nodes.given_up_tail(static_cast<int>(i));
+            const bool should_stream = !has_no_source(answers) || (tail != nullptr && tail->writer == nodes[i].id);
+            standbys[i] = {.standby = seen.outcome == CheckOutcome::answered && seen.in_recovery && should_stream,
                            // WAL from an old timeline does not count: it comes from a replaced primary.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
                            .timeline = seen.timeline,
@@ -252,6 +256,10 @@ std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
                                   published.fault != NodeFault::same_server;
             node.obstacle = parts_.nodes.why_not_overwritten(static_cast<int>(index));
             node.has_diverged = published.fault == NodeFault::diverged;
+            const GivenUpTail *tail = parts_.nodes.given_up_tail(static_cast<int>(index));
+            const bool spares_all =
+                tail == nullptr || (parts_.config.auto_recovery_lossless && !tail->is_unacknowledged);
+            node.given_up_us = spares_all ? kNothingGivenUp : tail->time_us;
         }
     }
     return nodes;
@@ -269,9 +277,7 @@ NextCheck ClusterOperations::check_auto_recovery() {
     }
     log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
            parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
-    const StartResult begun = begin_recovery(
-        decision.node, {},
-        parts_.config.auto_recovery_lossless ? kNothingGivenUp : parts_.nodes.given_up_us(decision.node));
+    const StartResult begun = begin_recovery(decision.node, {}, nodes[decision.node].given_up_us);
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // check() runs again when the recovery ends
     }
@@ -390,7 +396,28 @@ Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
+    if (std::string loss = consent.asks_first ? slots_lost_by_switchover(shared_, parts_.config, node) : "";
+        !loss.empty()) {
+        return {.code = AnswerCode::loses_commits, .message = std::move(loss)};
+    }
     return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = consent.terminate});
+}
+
+Operations::StartResult ClusterOperations::hand_over(int node) {
+    if (node != shared_.primary_node()) {
+        return refuse("the node is not the primary");
+    }
+    const BackendConfig &primary = parts_.config.backends[node];
+    if (!promotes_standbys(parts_.config) || !primary.allow_to_failover || primary.always_primary) {
+        return refuse("pgbalancer does not manage the failover of this node");
+    }
+    if (shared_.in_maintenance()) {
+        return refuse("maintenance mode is on");
+    }
+    if (std::string loss = slots_lost_by_switchover(shared_, parts_.config, -1); !loss.empty()) {
+        return refuse(std::move(loss));
+    }
+    return begin(OperationKind::switchover, -1, node, {.terminate = true, .hands_over = true});
 }
 
 Operations::StartResult ClusterOperations::begin_recovery(int node, Consent consent, int64_t given_up_us) {
@@ -432,6 +459,20 @@ Operations::StartResult ClusterOperations::restart(const Restart &asked) {
                   .restart = {.conditions = asked.conditions, .timeout = timeout}});
 }
 
+// Returns why a running recovery is canceled for this new operation, or "" if it is not.
+std::string ClusterOperations::why_recovery_yields(OperationKind kind, int node, const Options &options) const {
+    if (options.hands_over) {
+        return "for a hand-over";
+    }
+    if (is_promotion(kind) && options.force && node != operation_.node) {
+        return fmt::format("for a forced {}", name_of(kind));
+    }
+    // Only auto_recovery sets given_up_us. An attempt that is copying has passed its checks, and may have run for
+    // hours.
+    const bool is_attempt = record_.given_up_us != 0 && (operation_.percent == 0 || canceled_);
+    return is_attempt && kind == OperationKind::recovery ? "for a requested recovery" : "";
+}
+
 Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,
                                                  const Options &options) {
     if (stopped_) {
@@ -453,8 +494,8 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (options.asks_first && !options.loss.empty()) {
         return {.code = AnswerCode::loses_commits, .message = options.loss};
     }
-    if (runs_recovery() && is_promotion(kind) && options.force && node != operation_.node) {
-        stop_running(fmt::format("for a forced {}", name_of(kind)), false);
+    if (const std::string why = runs_recovery() ? why_recovery_yields(kind, node, options) : ""; !why.empty()) {
+        stop_running(why, false);
         if (running()) {
             return {.code = AnswerCode::incomplete, .message = "a recovery was canceled, but has not ended yet"};
         }
@@ -536,7 +577,8 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .resumes = options.resumes,
                 .given_up_us = options.given_up_us,
                 .left_behind_at = options.left_behind_at,
-                .cascading = cascading};
+                .cascading = cascading,
+                .hands_over = options.hands_over};
     };
     ChildSpec spec;
     spec.role = "operation";
@@ -581,7 +623,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         break;
     case OperationStep::promoting:
         request_ = report;
-        parts_.nodes.choose_successor(report.node);
+        parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
         answer_request();
         break;
     case OperationStep::promoted:
@@ -626,6 +668,8 @@ void ClusterOperations::finish(OperationState state, std::string_view outcome) {
         rejoin_.forget(operation_.node);
     } else if (operation_.kind == OperationKind::restart) {
         parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
+    } else if (record_.given_up_us != 0 && has_spared_commits(outcome)) {
+        auto_recovery_.refuse(operation_.node, record_.given_up_us);
     }
     const int64_t duration_us = operation_.ended_us - operation_.started_us;
     const char *result = state == OperationState::succeeded ? "succeeded" : "failed";

@@ -61,7 +61,12 @@ class Operations {
     // node table, -1 = the most advanced standby. `force`: writes may be lost, and a running recovery is
     // canceled. The result is `incomplete` until that recovery has ended; call again then.
     virtual StartResult promote(int node, Consent consent) = 0;
-    // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
+    // A switchover from the primary `node`, whose machine is shutting down; see OperationContext::hands_over. It is
+    // refused in maintenance mode, and if it would lose a logical slot. It cancels a running recovery, as promote()
+    // does.
+    virtual StartResult hand_over(int node) = 0;
+    // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL. An
+    // automatic recovery that has not begun to copy is canceled, as in promote().
     virtual StartResult recover(int node, Consent consent) = 0;
     // Restarts a server if the conditions hold. The server must accept connections again within `timeout` (0 =
     // startup_grace). `force` restarts it even if its transactions do not end.
@@ -114,6 +119,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     explicit ClusterOperations(Parts parts);
 
     StartResult promote(int node, Consent consent) override;
+    StartResult hand_over(int node) override;
     StartResult recover(int node, Consent consent) override { return begin_recovery(node, consent, 0); }
     StartResult restart(const Restart &asked) override;
     StartResult cancel(uint64_t id, bool force) override;
@@ -189,7 +195,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         int left_behind_at = -1;
         std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
         bool asks_first = false;
+        bool hands_over = false; // see OperationContext
     };
+    std::string why_recovery_yields(OperationKind kind, int node, const Options &options) const;
     StartResult begin_recovery(int node, Consent consent, int64_t given_up_us);
     StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);
     Status start(const Options &options);

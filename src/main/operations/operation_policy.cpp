@@ -57,8 +57,12 @@ AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const RecoveryCandidate>
         Node &node = nodes_[i];
         if (reason_to_recover(nodes[i]).empty()) {
             node.due.reset();
+            node.refused_for.reset();
             node.reported_obstacle = {};
             node.attempts = nodes[i].status == NodeStatus::up ? 0 : node.attempts;
+            continue;
+        }
+        if (node.refused_for == nodes[i].given_up_us) {
             continue;
         }
         const auto due = node.due.value_or(now + pause_after(node.attempts));
@@ -76,6 +80,12 @@ AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const RecoveryCandidate>
         }
     }
     return decision;
+}
+
+void AutoRecoveryWatch::refuse(size_t node, int64_t given_up_us) {
+    if (node < nodes_.size()) {
+        nodes_[node].refused_for = given_up_us;
+    }
 }
 
 // ---- Standbys that follow an old primary ----

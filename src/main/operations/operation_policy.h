@@ -32,6 +32,7 @@ struct RecoveryCandidate {
     bool may_be_changed = false;       // neither this node nor the primary has DISALLOW_TO_FAILOVER
     bool has_diverged = false;         // a standby with WAL that is not in the cluster's history
     std::string_view obstacle = {};    // the result of why_not_overwritten() in failover/history.h
+    int64_t given_up_us = 0;           // see OperationContext
 };
 
 // Returns why the node needs recovery, for the log, or "" if it does not. Its `obstacle` may still prevent that.
@@ -49,10 +50,14 @@ class AutoRecoveryWatch {
   public:
     // Call it only while no operation runs. The pause after an attempt counts from the next call.
     AutoRecoveryDecision check(std::span<const RecoveryCandidate> nodes, std::chrono::nanoseconds now);
+    // Call it if the node's last attempt has found commits that must stay. No attempt follows while the node needs a
+    // recovery, unless its `given_up_us` changes.
+    void refuse(size_t node, int64_t given_up_us);
 
   private:
     struct Node {
         std::optional<std::chrono::nanoseconds> due;
+        std::optional<int64_t> refused_for;
         int attempts = 0;
         std::string_view reported_obstacle;
     };

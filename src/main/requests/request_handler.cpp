@@ -41,9 +41,15 @@ bool is_about_node(RequestKind kind) {
     case RequestKind::promote:
     case RequestKind::recover:
     case RequestKind::enable:
+    case RequestKind::hand_over:
     case RequestKind::restart: return true;
     default: return false;
     }
+}
+
+// These requests may cancel a running recovery, and are tried again when that has ended.
+bool may_cancel_recovery(RequestKind kind) {
+    return kind == RequestKind::promote || kind == RequestKind::recover || kind == RequestKind::hand_over;
 }
 
 // Checks the body's size and its bool fields. Copying a byte other than 0 or 1 into a bool is undefined behaviour.
@@ -307,7 +313,7 @@ RequestHandler::Outcome RequestHandler::with_storage_warning(Outcome outcome) co
 
 // ---- Operations ----
 
-// A forced promotion cancels a running recovery, and is tried again when that has ended.
+// See may_cancel_recovery().
 std::optional<RequestHandler::Outcome> RequestHandler::begin_or_wait(const RequestBody &request, Requester &from,
                                                                      std::chrono::nanoseconds deadline) {
     Outcome outcome = begin(request);
@@ -334,19 +340,20 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.conditions.role > NodeRole::standby) {
         return invalid("the role must be primary or standby");
     }
-    if (request.at_us != 0 && request.kind != RequestKind::recover) {
+    if (request.at_us != 0 && (request.kind == RequestKind::promote || request.kind == RequestKind::restart)) {
         return save_schedules(scheduler_.add(request));
     }
     const Operations::Consent consent{
         .force = request.force, .terminate = request.terminate, .asks_first = request.asks_first};
     const Operations::StartResult begun =
-        request.kind == RequestKind::promote   ? operations_.promote(request.node, consent)
-        : request.kind == RequestKind::recover ? operations_.recover(request.node, consent)
-                                               : operations_.restart({.node = request.node,
-                                                                      .force = request.force,
-                                                                      .conditions = request.conditions,
-                                                                      .timeout = std::chrono::seconds(request.seconds),
-                                                                      .terminate = request.terminate});
+        request.kind == RequestKind::promote     ? operations_.promote(request.node, consent)
+        : request.kind == RequestKind::hand_over ? operations_.hand_over(request.node)
+        : request.kind == RequestKind::recover   ? operations_.recover(request.node, consent)
+                                                 : operations_.restart({.node = request.node,
+                                                                        .force = request.force,
+                                                                        .conditions = request.conditions,
+                                                                        .timeout = std::chrono::seconds(request.seconds),
+                                                                        .terminate = request.terminate});
     if (begun.code == AnswerCode::begun) {
         service_.on_nodes_changed(); // stores the operation before its number is told
     }
@@ -538,7 +545,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
                    ? std::optional(Outcome{.code = result.code, .message = result.message, .operation = result.id})
                    : std::nullopt;
     }
-    if (waiting.kind == RequestKind::promote) { // poll_waiting() tries the request again
+    if (may_cancel_recovery(waiting.kind)) { // poll_waiting() tries the request again
         return late || !operations_.runs_recovery() ? std::optional(Outcome{}) : std::nullopt;
     }
     if (waiting.kind == RequestKind::attach) { // likewise
@@ -578,7 +585,7 @@ void RequestHandler::poll_waiting() {
         poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
     for (const auto &[waiting, outcome] : done) {
-        const bool was_postponed = waiting.kind == RequestKind::promote || waiting.kind == RequestKind::attach;
+        const bool was_postponed = may_cancel_recovery(waiting.kind) || waiting.kind == RequestKind::attach;
         const std::optional<Outcome> now = !was_postponed ? outcome
                                            : is_for_leader(waiting.kind)
                                                ? unavailable("this pgbalancer is no longer the leader; try again")

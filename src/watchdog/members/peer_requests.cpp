@@ -41,6 +41,7 @@ constexpr Name<RequestKind> kKinds[] = {
     {RequestKind::transfer_lead, "transfer_lead"},
     {RequestKind::remove_peer, "remove_peer"},
     {RequestKind::cancel_operation, "cancel_operation"},
+    {RequestKind::hand_over, "hand_over"},
     {RequestKind::share_credentials, "share_credentials"},
 };
 

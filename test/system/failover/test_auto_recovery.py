@@ -1,12 +1,16 @@
 """auto_recovery: an old primary that comes back is made a standby without a request."""
 
+import contextlib
 import signal
 
 import pytest
 
-from support.moving_cluster import await_outcome, await_writes, data_directories, end, outcomes, status_of
+from support import processes
+from support.inspection import ctl
+from support.moving_cluster import await_outcome, await_writes, data_directories, end, forecast, outcomes, primary_of, status_of
 from support.paths import pgbalancer_binary
-from support.waiting import await_condition
+from support.synchronous_mode import await_holder
+from support.waiting import ConditionNotMet, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -51,9 +55,111 @@ def test_commits_on_the_old_primary_after_the_failover_are_overwritten_only_on_r
     assert outcome.startswith("failed") and "commits from after the failover" in outcome and ("removed" in outcome) == (wal == "removed")
     assert old.query("TABLE written") == [(-1,)]
 
-    await_condition(lambda: balancer.command("ctl", "recover", "0").returncode == 0, 20, "the recovery has begun")
+    assert balancer.command("ctl", "recover", "0").returncode == 0
     await_condition(lambda: status_of(balancer, 0) == "up", 60)
     await_condition(lambda: old.query("TABLE written") == [(1,)])
+
+
+def crash_during_a_commit(moving, balancer):
+    """The primary dies with the row -1, which no standby has received, and of which no client was told."""
+    old = moving.primary
+    await_holder(balancer)
+    await_condition(lambda: forecast(balancer)["ready"], 30, "a failover is possible")
+    await_writes(balancer)
+    with contextlib.closing(old.connect()) as client, contextlib.ExitStack() as senders:
+        pids = [pid for (pid,) in old.query("SELECT pid FROM pg_stat_replication")]
+        for pid in pids:
+            senders.enter_context(processes.stopped(pid))
+        client.pgconn.send_query(b"BEGIN; INSERT INTO written VALUES (-1); COMMIT")
+        await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), what="the commit waits")
+        family = [old.pid, *processes.children(old.pid)]
+        for pid in family:
+            processes.send_signal(pid, signal.SIGKILL)
+    end(old, signal.SIGKILL)
+
+
+def lossless(moving) -> dict:
+    turned_on = dict.fromkeys(("synchronous_mode", "auto_recovery", "auto_recovery_lossless"), "on")
+    return turned_on | {"recovery_command": RECOVER} | data_directories(moving)
+
+
+@pytest.mark.parametrize("count, role", [(1, "primary"), (3, "standby")])
+def test_a_commit_that_was_never_acknowledged_is_saved_and_overwritten(moving, guards, count, role):
+    """The pgbalancer that has promoted the standby is gone when the old primary returns."""
+    old = moving.primary
+    balancer, *others = guards(count, **lossless(moving))
+    crash_during_a_commit(moving, balancer)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+    balancer.stop()
+    if not others:
+        balancer.start()
+    if role == "standby":
+        (old.data / "standby.signal").touch()
+    old.start()
+    (outcome,) = await_condition(lambda: [o for one in others or [balancer] for o in outcomes(one, "recovery")], 60, "a recovery has ended")
+    assert outcome.startswith("succeeded") and "with 1 commit" in outcome and "this WAL is saved in" in outcome
+    assert moving.await_same_rows("written") == 2 and old.query("SELECT n FROM written WHERE n = -1") == []
+
+
+@pytest.mark.parametrize("case", ["later_commit", *(pytest.param(case, marks=pytest.mark.long) for case in ("forced", "local_by_default"))])
+def test_synchronous_mode_spares_commits_that_may_have_been_acknowledged(moving, guard, case):
+    old = moving.primary
+    if case == "local_by_default":
+        old.query("ALTER ROLE app SET synchronous_commit = local")
+    balancer = guard(**lossless(moving), failover_confirm_time="1h" if case == "forced" else 0)
+    crash_during_a_commit(moving, balancer)
+    if case == "forced":
+        await_condition(lambda: primary_of(balancer) is None, what="the primary is lost")
+        ctl(balancer, "promote", "--force")
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    ctl(balancer, "maintenance", "on")
+    old.start()
+    if case == "later_commit":
+        old.query("SET synchronous_commit = local; INSERT INTO written VALUES (-2)")
+    ctl(balancer, "maintenance", "off")
+    outcome = await_outcome(balancer, "recovery")
+    assert outcome.startswith("failed") and ("from after the failover" if case == "later_commit" else "that the primary lacks") in outcome
+    assert old.query("SELECT n FROM written WHERE n = -1") == [(-1,)]
+
+
+@pytest.mark.long
+def test_a_refusal_is_not_repeated(moving, guard):
+    """A failure would be followed by a second attempt after 10 s."""
+    old = moving.primary
+    balancer = guard(auto_recovery="on", recovery_command=RECOVER, **data_directories(moving))
+    replace_primary(moving, balancer)
+    ctl(balancer, "maintenance", "on")
+    old.start()
+    old.query("INSERT INTO written VALUES (-1)")
+    ctl(balancer, "maintenance", "off")
+    assert "commits from after the failover" in await_outcome(balancer, "recovery")
+    with pytest.raises(ConditionNotMet):
+        await_condition(lambda: "attempt 2" in balancer.log_text(), 13, "a second attempt")
+
+
+def test_a_request_cancels_an_automatic_attempt(moving, guard):
+    command = f'[ -z "$PGBALANCER_GIVEN_UP_AT" ] || exec sleep 600; {RECOVER}'
+    balancer = guard(auto_recovery="on", recovery_command=command, **data_directories(moving))
+    replace_primary(moving, balancer)
+    moving.primary.start()
+    await_condition(lambda: "recovery_command: started" in balancer.log_text(), 30, "the attempt runs")
+    ctl(balancer, "recover", "0")
+    assert "canceled for a requested recovery" in await_outcome(balancer, "recovery")
+    assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
+
+
+def test_an_old_primary_that_starts_as_a_standby_without_a_source_follows(moving, guard):
+    old = moving.primary
+    balancer = guard()
+    moving.await_replay()
+    old.stop()
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+    (old.data / "standby.signal").touch()
+    old.start()
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    assert moving.await_same_rows("written") == 1
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from support.bctl import Bctl
-from support.moving_cluster import await_writes, cascade, end, installed, outcomes, pid_in, restarting, status_of
+from support.moving_cluster import await_writes, cascade, end, installed, outcomes, pid_in, restarting, slots, status_of
 from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
 
@@ -92,6 +92,22 @@ def test_in_a_cascade_the_direct_standby_is_promoted(moving, guard, settings, re
 def test_without_a_switchover_the_primary_restarts_in_place(moving, guard, settings, restart_all, setting):
     restart_all(guard(**settings | setting))
     assert moving.roles() == ["primary", "standby", "standby"]
+
+
+def test_a_logical_slot_keeps_the_primary_in_place(moving, guard, settings, restart_all, tmp_path):
+    moving.primary.set(wal_level="logical")
+    moving.primary.restart()
+    moving.await_roles("primary", "standby", "standby")
+    moving.primary.query("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')")
+    balancer = guard(**settings)
+    assert "not switching over, because the standbys lack a logical replication slot" in restart_all(balancer).err
+    assert moving.roles() == ["primary", "standby", "standby"] and "orders" in slots(moving.primary)
+
+    bctl = Bctl(tmp_path, "-p", balancer.rest_port)
+    declined = bctl.on_terminal("switchover", answers=(("[y/N]", "n\n"),))
+    assert "slots would be missing: orders" in declined.text and not outcomes(balancer, "switchover")
+    done = bctl("switchover")
+    assert done.code == DONE and "slots would be missing: orders" in done.out
 
 
 def test_a_single_server_restarts_once_its_old_transaction_is_ended(guard, settings, restart_all):

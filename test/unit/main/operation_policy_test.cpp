@@ -74,6 +74,20 @@ TEST(an_obstacle_is_reported_once_and_prevents_the_recovery) {
     assert_int_equal(watch.check({&kOldPrimary, 1}, 1h).node, 0);
 }
 
+TEST(a_refusal_holds_until_other_commits_may_be_overwritten) {
+    AutoRecoveryWatch watch;
+    RecoveryCandidate node = kOldPrimary;
+    node.given_up_us = 1;
+    (void)watch.check({&node, 1}, 0s);
+    assert_int_equal(watch.check({&node, 1}, 2s).node, 0);
+    watch.refuse(0, 1);
+    assert_false(watch.check({&node, 1}, 3s).check_at.has_value());
+    assert_int_equal(watch.check({&node, 1}, 2h).node, -1);
+    node.given_up_us = 7;
+    (void)watch.check({&node, 1}, 3h);
+    assert_int_equal(watch.check({&node, 1}, 4h).node, 0);
+}
+
 TEST(a_failing_node_does_not_hold_up_another) {
     AutoRecoveryWatch watch;
     const std::vector<RecoveryCandidate> nodes{kOldPrimary, kOldPrimary};
