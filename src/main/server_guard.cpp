@@ -90,7 +90,7 @@ void ServerGuard::check(bool is_stopping) {
         return;
     }
     if (!policy_) {
-        policy_.emplace(monotonic_now_us());
+        policy_.emplace();
         timer_.arm<&ServerGuard::on_timer>(parts_.loop, kGuardPoll, this, true);
     }
     listen();

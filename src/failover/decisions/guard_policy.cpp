@@ -23,9 +23,11 @@ int guarded_node(const Config &config) {
 // ---- The member ----
 
 void GuardPolicy::observe(const GuardView &view) {
+    // A member that has shut down cleanly and starts first waits for the others, so its time counts from when it joins.
     // The right of a sole voter has no end, but it ends as usual once another member votes.
-    right_until_us_ = std::max(right_until_us_, std::min(view.writes_until_us, view.now_us + kRightEndsUs));
-    has_had_right_ = has_had_right_ || has_right_to_write(view);
+    const int64_t until_us = has_joined_ ? view.writes_until_us : INT64_MAX;
+    right_until_us_ = std::max(right_until_us_, std::min(until_us, view.now_us + kRightEndsUs));
+    has_joined_ = has_joined_ || view.is_voter || has_right_to_write(view);
     const bool is_news = view.named != named_ || has_right_to_write(view);
     was_named_ = was_named_ || (view.named == NamedNode::own && is_news);
     named_ = view.named;
@@ -43,9 +45,7 @@ FenceReason GuardPolicy::decide_fence(const GuardView &view) const {
     if (view.named == NamedNode::other && (was_named_ || is_second)) {
         return FenceReason::replaced;
     }
-    // A member that has shut down cleanly and starts first only waits for the others, which are still stopped.
-    const bool can_be_outvoted = view.others_can_fail_over && (view.is_voter || has_had_right_);
-    const bool is_cut_off = can_be_outvoted && view.now_us >= right_until_us_ + kFenceGraceUs;
+    const bool is_cut_off = view.others_can_fail_over && view.now_us >= right_until_us_ + kFenceGraceUs;
     return is_cut_off && (was_named_ || is_seen) ? FenceReason::cut_off : FenceReason::none;
 }
 

@@ -70,8 +70,6 @@ enum class StartRole : uint8_t { none, primary, standby };
 // GuardPolicy remembers whether the own server may run as a primary. Call observe() before the other functions.
 class GuardPolicy {
   public:
-    explicit GuardPolicy(int64_t now_us) : right_until_us_(now_us + kRightEndsUs) {}
-
     void observe(const GuardView &view);
 
     FenceReason decide_fence(const GuardView &view) const;
@@ -86,8 +84,8 @@ class GuardPolicy {
     StartRole decide_start(const GuardView &view) const;
 
   private:
-    int64_t right_until_us_; // the latest end of the right to write; a new process gets time to obtain that right
-    bool has_had_right_ = false;
+    int64_t right_until_us_ = 0; // the latest end of the right to write; a joining member gets time to obtain it
+    bool has_joined_ = false;    // this member has voted or had that right since pgbalancer's start
     NamedNode named_ = NamedNode::none;
     bool was_named_ = false; // the server has been named since the last fence
     bool is_fencing_ = false;

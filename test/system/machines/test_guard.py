@@ -113,6 +113,11 @@ def test_the_primary_runs_without_pgbalancer_and_restarts_as_usual(site):
             await_condition(lambda: runs(primary) and started_at(primary) != since, 30, command)
             since = started_at(primary)
             await_complete(site)
+        # A switchover that fails after it has stopped the primary.
+        primary.run("""bctl set 'demote_command=/usr/bin/pgbalancer-server %a && test %a != stop'""")
+        assert "remains the primary" in primary.run("bctl switchover", check=False).output
+        await_complete(site)
+        assert site.primary() is primary and started_at(primary) != since
         assert "is not started as a primary" not in primary.journal("-u", primary.postgres_unit)
         load.await_commits()
         load.check()

@@ -52,7 +52,8 @@ constexpr GuardView kJustStarted{.now_us = kStart, .named = NamedNode::own, .oth
 constexpr GuardView kStillAlone = with(kJustStarted, &GuardView::now_us, kStart + 60 * kSecond);
 
 GuardPolicy after(const GuardView &before, const GuardView &now) {
-    GuardPolicy policy(kStart);
+    GuardPolicy policy;
+    policy.observe(with(before, &GuardView::now_us, kStart));
     policy.observe(before);
     policy.observe(now);
     return policy;
@@ -83,7 +84,8 @@ TEST(a_server_is_fenced_only_if_another_may_become_the_primary) {
          cut_off},
         {"the promised standby is cut off", in_failover(NamedNode::own, true), cut, cut_off},
         {"the member starts first after a clean shutdown", kJustStarted, seen_as_primary(kStillAlone), none},
-        {"it starts alone after a crash", kJustStarted, with(kStillAlone, &GuardView::is_voter, true), cut_off},
+        {"the others then readmit it", kJustStarted, with(kStillAlone, &GuardView::is_voter, true), none},
+        {"it starts alone after a crash", with(kJustStarted, &GuardView::is_voter, true), kStillAlone, cut_off},
         {"a failover has not chosen yet", kPrimary, in_failover(NamedNode::own, false), none},
         {"another node is promised", kPrimary, in_failover(NamedNode::other, true), replaced},
         {"another node is the primary", kPrimary, kStandby, replaced},
