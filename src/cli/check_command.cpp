@@ -229,8 +229,9 @@ bool is_service_account(const Config &config) {
 // process's account. Skips a server that refuses the login, which try_logins() reports.
 class ClusterCheck {
   public:
-    explicit ClusterCheck(const Config &config)
-        : config_(config), cluster_{.config = config}, environment_(clear_libpq_environment()) {
+    // `environment` is the result of clear_libpq_environment().
+    ClusterCheck(const Config &config, EnvironmentVariables environment)
+        : config_(config), cluster_{.config = config}, environment_(std::move(environment)) {
         // Do not pass libpq's variables to the commands, because the service does not have the user's settings.
         std::erase_if(environment_, [](const auto &variable) {
             return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
@@ -558,7 +559,7 @@ class ClusterCheck {
         _exit(1);
     }
     drop_file_capabilities();
-    for (const ClusterFinding &finding : ClusterCheck(config).run()) {
+    for (const ClusterFinding &finding : ClusterCheck(config, clear_libpq_environment()).run()) {
         dprintf(output, "%u %s%c", finding.prevents, finding.text.c_str(), '\0');
     }
     _exit(0);
@@ -665,10 +666,11 @@ int run_check(const CommandLine &line) {
             fprintf(stderr, "warning: no server was checked, because backend_discovery finds the nodes only while "
                             "pgbalancer runs\n");
         }
+        EnvironmentVariables environment = clear_libpq_environment(); // as the service does, before any login
         bool works = try_logins(*config);
         works = try_plain_servers(*config) && works;
         fflush(stdout);
-        for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
+        for (const ClusterFinding &finding : ClusterCheck(*config, std::move(environment)).run()) {
             fprintf(stderr, "%s\n", finding.text.c_str());
             works = works && finding.prevents == 0;
             has_problems = has_problems || finding.refuses_clients;

@@ -6,9 +6,11 @@
 #include <algorithm>
 #include <cap-ng.h>
 #include <cerrno>
+#include <cstdlib>
 #include <initializer_list>
 #include <malloc.h>
 #include <map>
+#include <pwd.h>
 #include <sched.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -139,6 +141,12 @@ Status switch_user(uid_t user, gid_t group, bool network) {
     if (network && capng_get_caps_process() == 0) {
         change(CAPNG_ADD, CAPNG_AMBIENT, kNetwork);
         apply(CAPNG_SELECT_AMBIENT);
+    }
+    // libpq and ssh look for their files in the home directory.
+    if (const passwd *account = getpwuid(user)) {
+        setenv("HOME", account->pw_dir, 1);
+        setenv("USER", account->pw_name, 1);
+        setenv("LOGNAME", account->pw_name, 1);
     }
     // Allow core files again, as for any process that this account starts.
     prctl(PR_SET_DUMPABLE, 1);

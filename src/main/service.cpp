@@ -265,9 +265,6 @@ Status become_service_account(const Config &config, AccountPurpose purpose) {
         }
         (void)raise_descriptor_limit(config); // a failure is reported by a later call
     }
-    setenv("HOME", account->pw_dir, 1);
-    setenv("USER", account->pw_name, 1);
-    setenv("LOGNAME", account->pw_name, 1);
     if (const Status became = switch_user(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
         return account_error(config, became.error().message);
     }

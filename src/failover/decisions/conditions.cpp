@@ -1,10 +1,11 @@
 // conditions.cpp: the table of conditions, kConditions, with the functions that its rows call, and the code that
-// evaluates it. The functions about replication are in replication_conditions.cpp.
+// evaluates it. More functions are in replication_conditions.cpp and server_conditions.cpp.
 #include "failover/conditions.h"
 
 #include "common/text.h"
 #include "failover/commands.h"
 #include "failover/decisions/checked_node.h"
+#include "failover/decisions/server_conditions.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 #include "shm/shared_state.h"
@@ -33,105 +34,6 @@ struct Condition {
 };
 
 std::string numbered(const CheckedNode &subject) { return fmt::format("node {}", subject.backend().id); }
-
-// ---- Commands that stop a server ----
-
-// The data directory must be the server's own, and the server must be able to start again. pgbalancer-server checks
-// both itself, and more closely. These rows protect the users of other commands, too.
-
-// SQL for what the server finds at backend_data_directoryN: "own", "other" (another data directory) or "none", then a
-// line break and that path. Comparing postmaster.pid also works through symbolic links. The query fails if the server
-// may not read the path. So its row is marked costly: the health process's frequent queries omit it and still succeed.
-inline constexpr std::string_view kConfiguredDirectoryQuery =
-    "CASE WHEN configured.directory = '' THEN 'none' "
-    "WHEN pg_stat_file(configured.directory || '/PG_VERSION', true)::text IS NULL THEN 'none' "
-    "WHEN pg_read_binary_file(configured.directory || '/postmaster.pid', 0, 4096, true) = "
-    "pg_read_binary_file('postmaster.pid') THEN 'own' ELSE 'other' END || chr(10) || configured.directory";
-
-// SQL that returns the first configuration error that would keep the server from starting.
-//
-// pg_file_settings reports "could not be applied" both for an invalid value and for a value that needs a restart.
-// Reading that view sets pending_restart for the second kind in this session, so pg_settings is read afterwards. String
-// settings that a session may set are skipped: a session checks them against the catalog, but a start does not.
-inline constexpr std::string_view kStartErrorQuery =
-    "WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings), "
-    "coming AS MATERIALIZED (SELECT name, CASE WHEN source = 'command line' THEN setting ELSE coalesce("
-    "(SELECT f.setting FROM files f WHERE lower(f.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val) END AS value "
-    "FROM pg_settings s WHERE name IN ('ssl', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file', 'ssl_crl_file', "
-    "'shared_preload_libraries', 'dynamic_library_path')) "
-    "SELECT coalesce("
-    "(SELECT min(concat(sourcefile, ':', sourceline, ': ', replace(error, 'setting could not be applied', "
-    "'invalid value for'), ' ', name)) FROM files f WHERE sourcefile IS NOT NULL AND error IS NOT NULL AND "
-    "(error <> 'setting could not be applied' OR (SELECT (NOT pending_restart OR vartype = 'integer' AND "
-    "f.setting !~ '[0-9]') AND (vartype <> 'string' OR context IN ('postmaster', 'sighup')) AND "
-    "s.name !~ '^transaction_' FROM pg_settings s WHERE lower(s.name) = lower(f.name)))), "
-    "CASE WHEN pg_stat_file(current_setting('hba_file'), true)::text IS NULL THEN 'hba_file does not exist' ELSE "
-    "(SELECT min(concat('pg_hba.conf, line ', line_number, ': ', error)) FROM pg_hba_file_rules "
-    "WHERE error NOT LIKE '%cannot match%') END, "
-    "(SELECT min(concat(name, ' \"', value, '\" does not exist')) FROM coming WHERE CASE WHEN name LIKE 'ssl%file' AND "
-    "value <> '' AND (SELECT value ~* '^(on|t|y|1)' FROM coming WHERE name = 'ssl') "
-    "THEN pg_stat_file(value, true)::text IS NULL END), "
-    "(SELECT min(concat('the library \"', library, '\" of shared_preload_libraries is not installed')) FROM coming, "
-    "regexp_split_to_table(value, ',') item, btrim(item, ' \"') library, pg_config() folder "
-    "WHERE CASE WHEN coming.name = 'shared_preload_libraries' AND folder.name = 'PKGLIBDIR' AND "
-    "library ~ '^[[:alnum:]_-]+$' AND (SELECT value FROM coming WHERE name = 'dynamic_library_path') = '$libdir' "
-    "THEN pg_stat_file(folder.setting || '/' || library || '.so', true)::text IS NULL END))";
-
-bool needs_directory(const std::string &command) {
-    return command.find("%D") != std::string::npos || command.find("PGBALANCER_NODE_DIRECTORY") != std::string::npos ||
-           runs_server_command(command);
-}
-
-std::string_view without_last_slashes(std::string_view path) { return path.substr(0, path.find_last_not_of('/') + 1); }
-
-// Returns true if `answer` reports `finding` for the path that is configured now, not for an earlier path.
-bool has_found(std::string_view answer, const std::string &finding, const BackendConfig &server) {
-    return answer == finding + "\n" + server.data_directory;
-}
-
-// Returns a message if `command` needs the node's data directory and that is unset or wrong; else an empty text.
-std::string wrong_directory_for(const CheckedNode &subject, const std::string &parameter, const std::string &command) {
-    if (!needs_directory(command)) {
-        return {};
-    }
-    const BackendConfig &server = subject.backend();
-    const std::string name = fmt::format("backend_data_directory{}", server.id);
-    const std::string own(subject.answer("data_directory"));
-    const std::string correction = own.empty() ? "" : fmt::format(": the server's data directory is \"{}\"", own);
-    if (server.data_directory.empty()) {
-        return fmt::format("{} needs {}, which is not set{}", parameter, name, correction);
-    }
-    const std::string_view answer = subject.answer("configured_directory");
-    if (own.empty() || own == without_last_slashes(server.data_directory) || has_found(answer, "own", server)) {
-        return {};
-    }
-    // A path where the server finds no data may still be right for a user's command, for example outside a container. A
-    // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
-    const bool finds_none = has_found(answer, "none", server);
-    const bool wrong = has_found(answer, "other", server) || finds_none == runs_server_command(command);
-    return wrong ? fmt::format("{} would use the wrong directory \"{}\" (set in {}){}", parameter,
-                               server.data_directory, name, correction)
-                 : "";
-}
-
-std::string wrong_directory_for_recovery(const CheckedNode &subject) {
-    return wrong_directory_for(subject, "recovery_command", subject.cluster.config.recovery_command);
-}
-
-std::string wrong_directory_for_demotion(const CheckedNode &subject) {
-    return wrong_directory_for(subject, "demote_command", subject.cluster.config.demote_command);
-}
-
-std::string wrong_directory_for_restart(const CheckedNode &subject) {
-    return wrong_directory_for(subject, "restart_command", subject.cluster.config.restart_command);
-}
-
-// The files of a server that is down may have been corrected since its last answer.
-std::string would_not_start(const CheckedNode &subject) {
-    const std::string mistake(subject.answer("start_mistake"));
-    const bool present = subject.cluster.nodes[static_cast<size_t>(subject.node)].present;
-    return mistake.empty() || !present ? "" : fmt::format("the server would not start again: {}", mistake);
-}
 
 // ---- pgbalancer itself ----
 
@@ -528,6 +430,12 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersRestart | kHindersSwitchoverFrom | kHindersRecovery,
      .problem = would_not_start,
      .hint = "correct the server's configuration"},
+    {.name = "deserted_unit",
+     .query = kDesertedUnitQuery,
+     .needs_superuser = true,
+     .hinders = kHindersUpdates,
+     .problem = has_left_its_unit,
+     .hint = "pgbalancer check --online says how to bring the server back"},
 
     {.name = "allow_alter_system",
      .query = "current_setting('allow_alter_system', true)",
@@ -599,6 +507,17 @@ constexpr Condition kConditions[] = {
     {.name = "start",
      .hinders = kHindersServerCommand,
      .problem = [](const CheckedNode &subject) { return std::string(subject.answer("start")); }},
+    {.name = "programs",
+     .hinders = kHindersRecovery,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("programs")); }},
+    {.name = "unit_right",
+     .hinders = kHindersServerCommand,
+     .warning = true,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("unit_right")); }},
+    {.name = "outside_unit",
+     .hinders = kHindersServerCommand,
+     .warning = true,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("outside_unit")); }},
     {.name = "layout",
      .hinders = kHindersRecovery,
      .problem = [](const CheckedNode &subject) { return std::string(subject.answer("layout")); }},
@@ -627,7 +546,7 @@ unsigned possible_hindrances(const CheckedNode &subject) {
     if (!config.backend_discovery.empty()) {
         return possible;
     }
-    possible |= kHindersKeepingWal;
+    possible |= kHindersKeepingWal | kHindersUpdates;
     possible |= subject.is_primary() ? kHindersSwitchoverFrom : kHindersRecovery;
     possible |= subject.is_standby() ? kHindersSwitchoverTo : 0U;
     if (!backend.allow_to_failover) {
@@ -703,11 +622,6 @@ bool is_cascading(const Answers &standby, const Answers &primary) {
     const auto receivers = primary.find("sender_names");
     return name != standby.end() && receivers != primary.end() && !receivers->second.empty() &&
            std::ranges::count(lines_of_answer(receivers->second), name->second) == 0;
-}
-
-bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers) {
-    const auto answer = answers.find("configured_directory");
-    return needs_directory(command) && answer != answers.end() && has_found(answer->second, "other", server);
 }
 
 void store_answers(SharedState &shared, int node, const Answers &answers) {

@@ -33,6 +33,7 @@ enum Hindrance : unsigned {
     kHindersEveryFailover = 1 << 8, // no failover can begin; reported as a problem of the primary
     kHindersConfirming = 1 << 9,    // as a standby, this node does not confirm commits as it is meant to
     kHindersKeepingWal = 1 << 10,   // too little WAL is kept for this node, or the node keeps too much
+    kHindersUpdates = 1 << 11,      // an update of PostgreSQL's package does not restart this server
 };
 
 // A server's answers by condition name. A missing key means no answer. An empty value means NULL or an empty text.
@@ -130,9 +131,10 @@ std::string absence_warnings(const SharedState &shared, const Config &config, in
 // The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);
 
-// The problems that make health `degraded`: commits wait now, a node is losing its WAL, or a failover or synchronous
-// replication would not work as configured.
+// The problems that make health `degraded`: commits wait now, a node is losing its WAL, or a failover, synchronous
+// replication or an update would not work as configured.
 inline constexpr unsigned kDegradesHealth = kHindersCommits | kHindersFailoverTo | kHindersFollowing |
-                                            kHindersEveryFailover | kHindersConfirming | kHindersKeepingWal;
+                                            kHindersEveryFailover | kHindersConfirming | kHindersKeepingWal |
+                                            kHindersUpdates;
 
 } // namespace pgbalancer

@@ -21,6 +21,7 @@ from support.moving_cluster import (
     restarting,
     role_of,
     sample_line,
+    server_command,
     status_of,
 )
 from support.paths import postgres_bindir, postgres_major, postgres_program
@@ -304,3 +305,21 @@ def test_copies_of_the_former_samples_go_on_working(moving, guard):
     await_condition(lambda: status_of(balancer, 2) == "down")
     assert operate(balancer, "recover", 2).startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")
+
+
+def test_check_names_the_programs_that_a_recovery_lacks(moving, guard, session_directory):
+    programs = session_directory.make("bin", for_server=True)
+    for program in postgres_bindir().iterdir():
+        if program.name not in ("pg_waldump", "pg_verifybackup"):
+            (programs / program.name).symlink_to(program)
+    settings = recovery(moving)
+    balancer = guard(**settings | {"recovery_command": f"PGBALANCER_SERVER_BINDIR={programs} {server_command()} recover"})
+    done = balancer.command("check", "--online")
+    assert done.returncode == 2 and re.search("prevents recovery: .*do not run: pg_waldump pg_verifybackup\n", done.stderr), done.stderr
+
+    tools = session_directory.make("tools", for_server=True)
+    for program in Path("/usr/bin").iterdir():
+        if program.name != "flock":
+            (tools / program.name).symlink_to(program)
+    problem, _ = missing(variables(moving.nodes[2], moving.primary) | {"PATH": str(tools)})["programs"]
+    assert problem.endswith(": flock")

@@ -123,7 +123,7 @@ def test_an_action_ends_when_its_caller_goes_away(served):
 
 def test_fence_ends_a_primary_that_hangs_and_spares_a_standby(moving):
     primary, standby, _ = moving.nodes
-    environment = variables(primary, primary)
+    environment = variables(primary, standby)
     assert run("fence", variables(standby, primary)) == "" and role_of(standby) == "standby"
     assert "belongs to the server on port" in run("fence", variables(standby, standby, NODE_DIRECTORY=primary.data), 1)
     with psycopg.connect(host=primary.host, port=primary.port, user="postgres", autocommit=True) as writer:

@@ -462,7 +462,7 @@ class TestAfterInit:
     def test_failover_and_recovery_over_ssh(self, servers, pool, steps):
         assert pool.attempt("runuser -u pgbalancer -- ssh -o BatchMode=yes postgres@db1.example.com true").returncode == 255
         key = pool.run(next(steps)).strip()
-        authorize = next(steps).replace("PUBLIC_KEY", key)
+        authorize = next(steps).replace("PUBLIC_KEY", key) + next(steps)  # test_units.py shows the effect of the polkit rule
         for server in servers:
             server.run(authorize)
         pool.run(next(steps))

@@ -184,3 +184,25 @@ def test_check_finds_a_key_that_the_owner_of_work_dir_cannot_read(make_service, 
     assert balancer.command("check").returncode == 0
     balancer.conf_path.chmod(0o600)
     assert f'cannot read "{balancer.conf_path}"' in balancer.command("check").stderr
+
+
+def test_check_as_root_logs_in_as_the_service_does(make_service, session_directory, monkeypatch):
+    """libpq looks for certificates in the home directory, and takes defaults from the environment."""
+    server = EncryptedServer(session_directory)
+    try:
+        server.let_in("hostssl")
+        home = session_directory.make("home")
+        (home / ".postgresql").mkdir()
+        Authority(session_directory.make("other")).certificate.rename(home / ".postgresql/root.crt")
+        monkeypatch.setenv("HOME", str(home))
+        monkeypatch.setenv("PGCHANNELBINDING", "require")
+        balancer = make_service(pgbalancer_user=None, backends=[(server.primary.host, server.primary.port)], backend_sslmode="require")
+        balancer.passwd_path.chmod(0o644)
+        balancer.settings["work_dir"].mkdir()
+        os.chown(balancer.settings["work_dir"], pwd.getpwnam(ACCOUNT).pw_uid, -1)
+        for mode in 0o700, 0o755:
+            home.chmod(mode)
+            checked = balancer.command("check", "--online")
+            assert checked.returncode == 0 and ": works" in checked.stdout, checked.stderr
+    finally:
+        server.cluster.stop()
