@@ -3,6 +3,7 @@
 
 #include "cli/commands.h"
 #include "cli/setup/failover_settings.h"
+#include "cli/setup/promoter.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/network.h"
@@ -261,6 +262,7 @@ class ClusterCheck {
         int max_connections = 0; // 0 = not known
         std::vector<std::string> hidden_databases;
         std::vector<OtherInstance> other_instances;
+        std::vector<std::string> promoter_warnings;
     };
 
     int size() const { return static_cast<int>(servers_.size()); }
@@ -304,6 +306,9 @@ class ClusterCheck {
         }
         if (const auto rows = link.query(instances_query())) {
             facts.other_instances = parse_other_instances(*rows, instance_application_name(config_));
+        }
+        if (state.role == NodeRole::primary) {
+            facts.promoter_warnings = second_promoter_warnings(config_, link);
         }
         if (const auto conninfo = link.query("SHOW primary_conninfo")) {
             facts.conninfo = conninfo->front().front();
@@ -390,10 +395,15 @@ class ClusterCheck {
     }
 
     void report_other_instances() {
-        const std::string warning =
-            cluster_.primary < 0 ? "" : stale_reads_warning(config_, server(cluster_.primary).other_instances);
-        if (!warning.empty()) {
+        if (cluster_.primary < 0) {
+            return;
+        }
+        const Server &primary = server(cluster_.primary);
+        if (const std::string warning = stale_reads_warning(config_, primary.other_instances); !warning.empty()) {
             findings_.push_back({.text = "warning: " + warning});
+        }
+        for (const std::string &warning : primary.promoter_warnings) {
+            findings_.push_back({.text = warning});
         }
     }
 

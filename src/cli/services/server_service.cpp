@@ -206,6 +206,12 @@ class ServerConnection {
         if (!may_request_actions()) {
             return refusal();
         }
+        const char *consent = getenv("PGBALANCER_SERVER_CONSENT"); // see pgbalancer-server@.service
+        if (caller_ != 0 && consent != nullptr && access(consent, F_OK) != 0) {
+            return make_error("{} may not act on this machine's servers; to allow that, run \"systemctl enable --now "
+                              "pgbalancer-member.socket\" there",
+                              account_);
+        }
         const auto request = parse_server_request(text);
         if (!request) {
             return request.error();

@@ -3,8 +3,8 @@
 // systemd starts it as root for each connection to pgbalancer-server.socket. It knows only Debian's clusters, and
 // grants two rights:
 //
-//   - pgbalancer's account may send a ServerRequest. The service becomes the cluster's owner, and runs
-//     pgbalancer-server.
+//   - pgbalancer's account may send a ServerRequest, if root has enabled pgbalancer-member.socket. The service becomes
+//     the cluster's owner, and runs pgbalancer-server.
 //   - A cluster's owner may have that cluster's systemd unit started. pgbalancer-server asks for this, also when it
 //     has come by ssh or sudo.
 //

@@ -74,6 +74,12 @@ def test_the_service_works_in_its_sandbox_and_obeys_the_unit(no_machines):
     source = cluster | {"NODE_NUMBER": "1", "PRIMARY_NUMBER": "0", "PRIMARY_HOST": db1.full_name, "PRIMARY_PORT": "5432"}
     source |= {"REPLICATION_USER": "replicator", "REPLICATION_PASSWORD": hand_written.PASSWORD}
 
+    # Installing the package gives pgbalancer's account no right.
+    refused = request(db1, "fence")
+    assert refused.status == 1 and "systemctl enable --now pgbalancer-member.socket" in refused.output and is_in_unit(db1)
+    for machine in db1, db2:
+        machine.run("systemctl enable --now pgbalancer-member.socket")
+
     # The name of the machine itself has a loopback address.
     db1.write(f"{db1.config_directory}/pg_hba.conf", "local all all peer\n")
     assert request(db1, "admit", MEMBER_HOSTS=f"{db1.full_name},{db2.full_name}").status == 0
