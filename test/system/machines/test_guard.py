@@ -114,7 +114,8 @@ def test_the_primary_runs_without_pgbalancer_and_restarts_as_usual(site):
             since = started_at(primary)
             await_complete(site)
         # A switchover that fails after it has stopped the primary.
-        primary.run("""bctl set 'demote_command=/usr/bin/pgbalancer-server %a && test %a != stop'""")
+        fails = "if test %a = stop; then pgbalancer-server fence; false; else pgbalancer-server %a; fi"
+        primary.run(f"bctl config set demote_command '{fails}'")
         assert "remains the primary" in primary.run("bctl switchover", check=False).output
         await_complete(site)
         assert site.primary() is primary and started_at(primary) != since

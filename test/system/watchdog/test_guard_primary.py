@@ -7,7 +7,6 @@ import os
 import shutil
 import signal
 import subprocess
-from pathlib import Path
 
 import pytest
 
@@ -18,7 +17,8 @@ from support.peers import Peers
 from support.server_command import run, variables
 from support.server_service import make_debian_cluster, server_service
 
-IS_DEBIAN = shutil.which("systemd-socket-activate") and shutil.which("pg_ctlcluster") and Path(f"/usr/lib/postgresql/{postgres_major()}").exists()
+DEBIAN_PROGRAMS = f"/usr/lib/postgresql/{postgres_major()}"
+IS_DEBIAN = all(map(shutil.which, ["systemd-socket-activate", "pg_ctlcluster"])) and os.path.isdir(DEBIAN_PROGRAMS)
 pytestmark = [pytest.mark.pooler_only, pytest.mark.skipif(not IS_DEBIAN, reason="needs Debian's PostgreSQL and systemd's programs")]
 
 DECLINED = 10
