@@ -28,6 +28,10 @@ Result<CredentialFile, HttpResponse> file_to_edit(const ApiServer &api, const Ap
     if (!file) {
         return error_response(503, "unavailable", file.error().message);
     }
+    // With the watchdog, a member that could not get the file from the others must be able to begin one.
+    if (!file->exists && kind == CredentialKind::user && !api.config().use_watchdog) {
+        return error_response(503, "unavailable", fmt::format("cannot read \"{}\": {}", path, strerror(ENOENT)));
+    }
     return std::move(*file);
 }
 
