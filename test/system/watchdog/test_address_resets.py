@@ -23,10 +23,10 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(240)]
 def make_lab(laboratory, session_directory):
     """Member 0 leads, and runs a program that the test can replace."""
 
-    def make(members: int = 3):
+    def make(members: int = 3, **settings):
         directory = session_directory.make("installed")
         certificate, key = make_certificate(directory, "server")
-        lab = laboratory(members, 1, synchronous=False, ssl="on", ssl_cert=certificate, ssl_key=key)
+        lab = laboratory(members, 1, synchronous=False, ssl="on", ssl_cert=certificate, ssl_key=key, **settings)
         balancer = lab.balancers[0]
         balancer.stop()
         balancer.program = install(directory / "pgbalancer")
@@ -160,3 +160,22 @@ def test_idle_and_waiting_clients_are_disconnected_when_the_address_leaves(make_
             WAYS[way](lab)
             lab.await_leader(1, 2, deadline=40)
             await_disconnection(earlier + later)
+
+
+@pytest.mark.long
+def test_keepalives_disconnect_the_clients_of_a_frozen_pgbalancer(make_lab):
+    lab = make_lab(tcp_keepalives_idle="2s", tcp_keepalives_interval="1s", tcp_keepalives_count=20)
+    with clients_of(lab) as clients:
+        lab.hosts[0].freeze()
+        lab.await_leader(1, 2)
+        await_disconnection(clients)
+
+
+@pytest.mark.long
+def test_the_clients_are_reset_after_the_address_of_if_up_cmd_has_expired(make_lab):
+    lab = make_lab(if_up_cmd="ip address add $_IP_$/24 dev eth0", if_down_cmd="ip address delete $_IP_$/24 dev eth0")
+    with clients_of(lab) as clients:
+        lab.hosts[0].freeze()
+        await_condition(lambda: lab.addresses.holders() in ([1], [2]), 30, "another machine has the address")
+        lab.hosts[0].thaw()
+        await_disconnection(clients)
