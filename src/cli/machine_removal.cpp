@@ -2,10 +2,11 @@
 
 #include "bctl/session.h"
 #include "cli/commands.h"
-#include "common/api_socket.h"
+#include "cli/site/site_survey.h"
 #include "common/files.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
+#include "config/described_changes.h"
 #include "failover/commands.h"
 
 #include <algorithm>
@@ -27,38 +28,16 @@ std::string name_of_member(const Config &config, const PeerConfig &peer) {
     return PeerAddress::from_text(peer.hostname) ? peer.hostname : peer.hostname.substr(0, peer.hostname.find('.'));
 }
 
-// The running pgbalancer's view of the members.
-class WatchdogMembers {
-  public:
-    explicit WatchdogMembers(Json report) : report_(std::move(report)) {}
-
-    bool has_leader() const { return report_.member("leader_id").integer().has_value(); }
-    std::string_view reason() const { return report_.member("reason").string().value_or(""); }
-    bool votes(int member) const { return find(member).member("votes").boolean() == true; }
-    bool runs(int member) const {
-        const auto status = find(member).member("status").string();
-        return status == "LEADER" || status == "STANDBY" || status == "JOINING";
-    }
-
-  private:
-    Json find(int member) const {
-        for (const Json &peer : report_.member("nodes").elements()) {
-            if (peer.member("node_id").integer() == member) {
-                return peer;
-            }
-        }
-        return {};
-    }
-
-    Json report_;
-};
+ListedMachine machine_numbered(const std::vector<ListedMachine> &machines, int number) {
+    const auto found = std::ranges::find(machines, number, &ListedMachine::number);
+    return found == machines.end() ? ListedMachine() : *found;
+}
 
 class MachineRemoval {
   public:
     MachineRemoval(const ConfigLoad &load, const PeerConfig &peer, const LinePrinter &print)
         : config_(*load.config), load_(load), peer_(peer), node_(node_of_member(config_, peer.id)),
-          name_(name_of_member(config_, peer)), print_(print),
-          api_(bctl::Settings{.url = "unix:" + api_socket_path(config_.work_dir)}) {}
+          name_(name_of_member(config_, peer)), print_(print), api_(local_api_settings(config_)) {}
 
     // Refuses what cannot be done, and changes nothing.
     Status check();
@@ -67,12 +46,11 @@ class MachineRemoval {
 
   private:
     Status find_parameters();
-    Status check_majority(const WatchdogMembers &members) const;
-    Status check_primary();
+    Status check_majority(const std::vector<ListedMachine> &machines) const;
+    Status check_primary(const std::vector<ListedMachine> &machines) const;
     Status ask_to_leave();
     Status remove_vote();
     void print_outcome() const;
-    Result<WatchdogMembers> read_members();
     Status request(const CtlRequest &request) const;
     std::string unset_lines() const { return fmt::format("{}\n", fmt::join(parameters_, "\n")); }
 
@@ -91,19 +69,19 @@ Status MachineRemoval::check() {
     if (const Status found = find_parameters(); !found) {
         return found;
     }
-    const auto members = read_members();
-    if (!members) {
-        return members.error();
+    const auto machines = survey_machines(api_, config_);
+    if (!machines) {
+        return make_error("{}; see \"bctl watchdog\"", machines.error().message);
     }
-    if (const Status kept = check_majority(*members); !kept) {
-        return kept;
-    }
-    if (const Status spared = check_primary(); !spared) {
+    if (const Status spared = check_primary(*machines); !spared) {
         return spared;
+    }
+    if (const Status kept = check_majority(*machines); !kept) {
+        return kept;
     }
     const auto connection = MemberConnection::connect_as_member(config_, peer_.id);
     is_reachable_ = static_cast<bool>(connection);
-    if (!is_reachable_ && members->runs(peer_.id)) {
+    if (!is_reachable_ && machine_numbered(*machines, peer_.id).is_alive) {
         return make_error("{} is running, but cannot be asked to stop: {}. Run \"systemctl disable --now pgbalancer\" "
                           "there, and try again",
                           name_, connection.error().message);
@@ -140,45 +118,33 @@ Status MachineRemoval::find_parameters() {
     return Ok{};
 }
 
-Status MachineRemoval::check_majority(const WatchdogMembers &members) const {
-    if (!members.has_leader()) {
-        return make_error("the members have no leader: {}. See \"A majority is lost\" in WATCHDOG.md",
-                          members.reason());
-    }
+// The removal of a member that does not run never costs the majority.
+Status MachineRemoval::check_majority(const std::vector<ListedMachine> &machines) const {
     std::vector<std::string> missing;
-    for (const PeerConfig &peer : config_.peers) {
-        if (peer.id != peer_.id && !(members.runs(peer.id) && members.votes(peer.id))) {
-            missing.push_back(name_of_member(config_, peer));
+    for (const ListedMachine &machine : machines) {
+        if (machine.is_member && machine.number != peer_.id && !(machine.is_alive && machine.votes)) {
+            missing.push_back(machine.name);
         }
     }
     const size_t remaining = config_.peers.size() - 1;
-    if (members.runs(peer_.id) && remaining - missing.size() <= remaining / 2) {
+    if (machine_numbered(machines, peer_.id).is_alive && remaining - missing.size() <= remaining / 2) {
         return make_error("without {}, only {} of {} members would run, which is no majority. First start or remove {}",
                           name_, remaining - missing.size(), remaining, fmt::join(missing, " and "));
     }
     return Ok{};
 }
 
-Status MachineRemoval::check_primary() {
+Status MachineRemoval::check_primary(const std::vector<ListedMachine> &machines) const {
     if (node_ == nullptr) {
         return Ok{};
     }
-    bool has_primary = false;
-    for (const BackendConfig &node : config_.backends) {
-        const auto state = api_.get(fmt::format("nodes/{}", to_integer(node.id)));
-        if (!state) {
-            return Error{state.error().message};
-        }
-        const bool is_working_primary =
-            state->member("is_primary").boolean() == true && state->member("state").string() == "up";
-        if (is_working_primary && &node == node_) {
-            return make_error("{} has the primary. Run \"bctl switchover\" first", name_);
-        }
-        has_primary = has_primary || is_working_primary;
-    }
-    if (!has_primary) {
+    const auto primary = std::ranges::find_if(machines, &ListedMachine::is_primary);
+    if (primary == machines.end() || !primary->server_answers) {
         return make_error("the site has no working primary, so the server on {} may still be needed; see \"bctl why\"",
                           name_);
+    }
+    if (NodeNumber{primary->number} == node_->id) {
+        return make_error("{} has the primary. Run \"bctl switchover\" first", name_);
     }
     return Ok{};
 }
@@ -225,7 +191,8 @@ Status MachineRemoval::run() {
     }
     step = {};
     step.body.kind = RequestKind::configure;
-    step.text = unset_lines();
+    step.text = described_changes(unset_lines(), load_.layers.text_of(Layer::override),
+                                  fmt::format("{} is removed from the site as member {}", name_, peer_.id));
     if (const Status unset = request(step); !unset) {
         return make_error("could not change the parameters: {}", unset.error().message);
     }
@@ -253,8 +220,8 @@ Status MachineRemoval::remove_vote() {
     removal.body.node = peer_.id;
     for (bctl::PollTimer timer(kRemovalAgreeTime);;) {
         const Status accepted = request(removal);
-        const auto members = read_members();
-        if (accepted && members && members->has_leader() && !members->votes(peer_.id)) {
+        const auto machines = survey_machines(api_, config_);
+        if (accepted && machines && !machine_numbered(*machines, peer_.id).votes) {
             return Ok{};
         }
         if (!timer.sleep()) {
@@ -274,14 +241,6 @@ void MachineRemoval::print_outcome() const {
     print_(fmt::format("{} still has {}wd_authkey and the passwords of the site. To change them, see \"Removing a "
                        "machine\" in CLUSTER.md.",
                        name_, node_ != nullptr ? "its copy of the data, " : ""));
-}
-
-Result<WatchdogMembers> MachineRemoval::read_members() {
-    const auto report = api_.get("watchdog");
-    if (!report) {
-        return make_error("could not ask pgbalancer on {}: {}", local_host_name(), report.error().message);
-    }
-    return WatchdogMembers(*report);
 }
 
 Status MachineRemoval::request(const CtlRequest &request) const {
