@@ -20,12 +20,13 @@ constexpr uint32_t kRemovalDrainSeconds = 10;         // for the transactions on
 constexpr std::chrono::seconds kRemovalAgreeTime{30}; // for an election, and for the change of the voters
 constexpr size_t kMembersForFailover = 3;
 
-// Returns the node's name, or else the first part of the host's name.
-std::string name_of_member(const Config &config, const PeerConfig &peer) {
-    if (const BackendConfig *node = node_of_member(config, peer.id)) {
-        return node->application_name;
-    }
+std::string short_host_of(const PeerConfig &peer) {
     return PeerAddress::from_text(peer.hostname) ? peer.hostname : peer.hostname.substr(0, peer.hostname.find('.'));
+}
+
+std::string name_of_member(const Config &config, const PeerConfig &peer) {
+    const BackendConfig *node = node_of_member(config, peer.id);
+    return node != nullptr ? node->application_name : short_host_of(peer);
 }
 
 ListedMachine machine_numbered(const std::vector<ListedMachine> &machines, int number) {
@@ -284,7 +285,7 @@ Result<int> find_member_by_name(const Config &config, std::string_view name) {
         const std::string own = name_of_member(config, peer);
         known.push_back(fmt::format("{} ({})", own, peer.id));
         if (parse_number<int>(name) == peer.id || equals_ignoring_case(name, own) ||
-            equals_ignoring_case(name, peer.hostname)) {
+            equals_ignoring_case(name, peer.hostname) || equals_ignoring_case(name, short_host_of(peer))) {
             found.push_back(peer.id);
         }
     }
