@@ -5,7 +5,9 @@ import re
 import socket
 import struct
 
-from support.machines.group import on_each
+import pytest
+
+from support.machines.group import VIRTUAL_ADDRESS, on_each
 from support.machines.hand_written import CONFIGURATION
 from support.machines.load import Load
 from support.machines.state import check_units, is_complete, leader
@@ -51,13 +53,15 @@ def test_servers_are_switched_restarted_and_recovered_without_ssh_or_sudo(hand_w
     assert refused.status == 1 and f"is set in {CONFIGURATION}" in refused.stderr
 
 
-def make_site(machines, hand_written_site):
-    hand_written_site(ssh=False, init_options="--synchronous --use-slots", guard_primary="on")
-    listed = "^(hostname|backend_[a-z_]+)[0-9]+ "
-    lines = machines[0].run(f"grep -E '{listed}' {CONFIGURATION}").stdout
-    machines[0].run(" && ".join(re.sub(r"(\S+) = ('[^']*'|\S+).*", r"bctl config set \1 \2", line) for line in lines.splitlines()))
-    on_each(machines, lambda machine: machine.run(f"sed -i -E '/{listed}/d' {CONFIGURATION}"))
-    return [machine.run("bctl reload") for machine in machines]
+@pytest.fixture
+def site(machines):
+    first, *others = machines
+    first.run(f"pgbalancer init --cluster --yes --address={VIRTUAL_ADDRESS}")
+    command = first.run("pgbalancer token").stdout
+    for machine in others:
+        machine.run(command, deadline=240)
+    await_condition(lambda: is_complete(machines), 60)
+    return machines
 
 
 def refusal(machine, name: str) -> str:
@@ -80,24 +84,23 @@ def await_forgotten(removed, remaining) -> None:
     await_condition(is_forgotten, 60, interval=0.5)
 
 
-def test_a_running_leader_removes_itself(machines, hand_written_site):
-    make_site(machines, hand_written_site)
-    db1, db2, db3 = machines
+def test_a_running_leader_removes_itself(site):
+    db1, db2, db3 = site
     assert 'Run "bctl switchover" first' in refusal(db2, "db1")
     assert 'Run "bctl switchover" first' in refusal(db1, "0")
     assert "db1 (0), db2 (1), db3 (2)" in refusal(db1, "db9")
     db2.run("systemctl stop pgbalancer")
-    await_condition(lambda: "SHUTDOWN" in db1.run("bctl watchdog members").stdout and leader(machines), 30)
+    await_condition(lambda: "SHUTDOWN" in db1.run("bctl watchdog members").stdout and leader(site), 30)
     assert "no majority. First start or remove db2" in refusal(db1, "db3")
     db2.run("systemctl start pgbalancer")
-    await_condition(lambda: is_complete(machines), 60)
+    await_condition(lambda: is_complete(site), 60)
     asked = db1.run("pgbalancer remove db3", input="n\n", terminal=True, check=False)
     assert asked.status == 1 and "Continue?" in asked.output and "only two members remain" in asked.output
-    assert is_complete(machines)
+    assert is_complete(site)
 
-    await_condition(lambda: db3.run("bctl watchdog transfer 2", check=False) and leader(machines) is db3, 30, interval=1)
+    await_condition(lambda: db3.run("bctl watchdog transfer 2", check=False) and leader(site) is db3, 30, interval=1)
     db3.run("pgbalancer token")
-    with Load(machines, direct=False) as load:
+    with Load(site, direct=False) as load:
         # The first attempt ends halfway.
         db3.run("systemctl stop pgbalancer-server.socket")
         assert "run the command again" in refusal(db3, "db3")
@@ -116,14 +119,13 @@ def test_a_running_leader_removes_itself(machines, hand_written_site):
     assert await_condition(lambda: db3.query("SELECT pg_is_in_recovery(), count(*) > 0 FROM tags"), 30) == "t|t"
 
 
-def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(machines, hand_written_site):
-    make_site(machines, hand_written_site)
-    db1, db2, db3 = machines
-    with Load(machines) as load:
+def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(site):
+    db1, db2, db3 = site
+    with Load(site) as load:
         await_condition(lambda: db1.query("SELECT count(*) FROM pg_stat_replication WHERE sync_state <> 'async'") != "0", 30)
         load.await_commits()
         db1.power_off()
-        await_condition(machines.primary, 60)
+        await_condition(site.primary, 60)
         load.await_commits()
         said = db2.run("pgbalancer remove db1").output
         print(said)
@@ -135,5 +137,5 @@ def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(machines, ha
         load.await_commits()
         load.check_commits()
         load.check_one_writable_server()
-    assert machines.primary() is not db1 and leader(machines) is not db1
+    assert site.primary() is not db1 and leader(site) is not db1
     await_forgotten(db1, [db2, db3])
