@@ -941,7 +941,8 @@ constexpr Parameter kTable[] = {
      "Stopped servers are not recovered. See 'Recovery without a request' in FAILOVER.md."},
     {"auto_recovery_lossless", failover, BoolType{&Config::auto_recovery_lossless}, kGuardedReload,
      "Limits auto_recovery to servers that have no commit that the primary lacks.",
-     "When off, auto_recovery also overwrites the commits that the failover has lost. pgbalancer init turns it on."},
+     "When off, auto_recovery also overwrites the commits that the failover has lost. pgbalancer init turns it on. "
+     "If synchronous_mode has proven the promoted standby, commits from before the failover do not count: no client was told of them."},
     {"restart_command", failover, TextType{&Config::restart_command, TextKind::command}, kGuardedReload,
      "Command that restarts a server.",
      "The placeholders are those of recovery_command. Example: 'pgbalancer-server restart'."},
