@@ -6,6 +6,7 @@
 #include "cli/check_command.h"
 #include "cli/command_line.h"
 #include "cli/services/join_tokens.h"
+#include "cli/services/member_request.h"
 #include "cli/setup/cluster_search.h"
 #include "cli/setup/promoter.h"
 #include "cli/setup/roles.h"
@@ -394,6 +395,11 @@ class FirstMachine {
 
 // A later run must not seem to accept a wish that it does not carry out.
 Status check_same_wishes(const InitOptions &options, const Config &site) {
+    if (access(removed_marker_path(site.work_dir).c_str(), F_OK) == 0) {
+        return make_error("this machine was removed from its site. Run \"pgbalancer join\" to return, or move {} and the "
+                          "contents of {} away to start anew",
+                          site.source_path, site.work_dir);
+    }
     if (!options.address.empty() &&
         PeerAddress::from_text(options.address) != PeerAddress::from_text(site.delegate_ip)) {
         return make_error("this machine is a member of a site already, with {}; to change that, see CLUSTER.md",

@@ -254,11 +254,20 @@ Result<FormerSetup> read_former_setup(const std::string &config_file) {
     if (config_file == yaml || (access(config_file.c_str(), F_OK) != 0 && access(yaml.c_str(), F_OK) == 0)) {
         return make_error("a site is configured in pgbalancer.conf, but this machine uses {}", yaml);
     }
+    const ConfigLoad whole = load_config_file(config_file);
+    if (whole.config && whole.config->use_watchdog) {
+        return make_error("this pgbalancer is a member of a hand-written group (use_watchdog in {}); WATCHDOG.md shows "
+                          "how to add a machine to it",
+                          config_file);
+    }
     auto file = read_existing_config(config_file);
-    if (!file) {
+    if (!file || file->config.use_watchdog) {
         // The file of a site is incomplete without the overrides, which would hide its real errors.
-        const ConfigLoad whole = load_config_file(config_file);
-        return whole.config ? file.error() : Error{errors_in(whole)};
+        return whole.config && !file ? file.error() : Error{errors_in(whole)};
+    }
+    if (const std::string state = file->config.work_dir + "/watchdog"; access(state.c_str(), F_OK) == 0) {
+        return make_error("this machine was a member of a group. To start anew, move the contents of {} away",
+                          file->config.work_dir);
     }
     const auto overrides = read_file_text(overrides_path(file->config.work_dir));
     if (!overrides) {
@@ -268,11 +277,6 @@ Result<FormerSetup> read_former_setup(const std::string &config_file) {
     if (ConfigLoad both = load_site_texts(config_file, file->text, former.overrides); both.config) {
         former.config = std::move(*both.config);
         former.sources = std::move(both.sources);
-    }
-    if (former.config.use_watchdog) {
-        return make_error("this pgbalancer is a member of a hand-written group (use_watchdog in {}); WATCHDOG.md shows "
-                          "how to add a machine to it",
-                          config_file);
     }
     if (!former.config.backend_discovery.empty()) {
         return make_error("another tool manages the servers (backend_discovery in {})", config_file);
