@@ -150,6 +150,7 @@ class FirstMachine {
     }
 
     const ServiceOwner &owner() const { return wishes_.owner; }
+    int standbys() const { return facts_.standbys; }
 
   private:
     const DebianCluster &cluster() const { return wishes_.cluster; }
@@ -238,7 +239,7 @@ class FirstMachine {
         std::erase(roles, "");
         std::vector<std::string> changes;
         if (!roles.empty()) {
-            changes.push_back(fmt::format("create the roles {}", fmt::join(roles, ", ")));
+            changes.push_back(fmt::format("set up the roles {}", fmt::join(roles, ", ")));
         }
         for (const PlannedSetting &setting : settings_) {
             if (setting.is_change()) {
@@ -396,9 +397,10 @@ class FirstMachine {
 // A later run must not seem to accept a wish that it does not carry out.
 Status check_same_wishes(const InitOptions &options, const Config &site) {
     if (access(removed_marker_path(site.work_dir).c_str(), F_OK) == 0) {
-        return make_error("this machine was removed from its site. Run \"pgbalancer join\" to return, or move {} and the "
-                          "contents of {} away to start anew",
-                          site.source_path, site.work_dir);
+        return make_error(
+            "this machine was removed from its site. Run \"pgbalancer join\" to return, or move {} and the "
+            "contents of {} away to start anew",
+            site.source_path, site.work_dir);
     }
     if (!options.address.empty() &&
         PeerAddress::from_text(options.address) != PeerAddress::from_text(site.delegate_ip)) {
@@ -443,13 +445,18 @@ Status start_member(const Config &config) {
                               ready.error().message);
 }
 
-void print_remaining_problems(const Config &config, const ServiceOwner &owner) {
+// The standbys that exist already are not checked, because `join` prepares them.
+void print_remaining_problems(Config config, const ServiceOwner &owner, int standbys) {
+    std::erase_if(config.backends, [](const BackendConfig &node) { return node.member < 0; });
     std::vector<std::string> problems;
     {
         const ScopedAccount as_service(owner.user, owner.group);
         problems = find_setup_problems(config);
     }
     std::ranges::transform(check_cluster_as(owner, config), std::back_inserter(problems), &ClusterFinding::text);
+    if (standbys > 0) {
+        problems.emplace_back("run the join command below on the machine of each standby; it keeps the standby's data");
+    }
     if (!problems.empty()) {
         fmt::print("\nStill to do:\n  - {}\n", fmt::join(problems, "\n  - "));
     }
@@ -499,7 +506,7 @@ Status make_first_machine(const InitOptions &options, const std::string &config_
         return started;
     }
     print_step("Ready", "pgbalancer runs, and the primary takes writes");
-    print_remaining_problems(*config, machine.owner());
+    print_remaining_problems(*config, machine.owner(), machine.standbys());
     return print_invitation(*config);
 }
 

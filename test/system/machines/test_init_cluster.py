@@ -64,7 +64,6 @@ def test_one_machine_becomes_a_site_after_its_refusals(no_machines, machine):
     machine.write(f"{machine.config_directory}/postgresql.conf", "listen_addresses = 'localhost'\n", append=True)
     machine.query("ALTER SYSTEM SET hot_standby_feedback = off; ALTER SYSTEM SET max_slot_wal_keep_size = '3GB'; SELECT pg_reload_conf()")
     said = machine.run(INIT, terminal=True, input="y\n").stdout.replace("\r", "")
-    print(said)
     question, _, report = said.partition("Continue? [y/N] ")
     assert "restart PostgreSQL" in question and "max_slot_wal_keep_size" not in question
     assert "no protection yet" in report and "5432, 9000 and 9001" in report and "Still to do" not in report
@@ -131,10 +130,12 @@ def test_a_plain_installation_with_a_standby_becomes_a_site(no_machines):
     primary.write(CONF, plain + "max_pool = 90\nsynchronous_mode = off\nlog_connections = on\n")
 
     said = primary.run(f"{INIT} --host=db1.example.com").stdout
-    print(said)
     assert "replace your values of synchronous_mode, max_pool" in said and "pgbalancer join db1.example.com " in said
+    assert "on the machine of each standby" in said and "ssh" not in said
     check_writes(no_machines)
     assert primary.run("bctl config get log_connections").stdout.split().count("on") == 1
     assert not re.search("^backend_hostname", primary.read(CONF), re.MULTILINE)
     await_condition(lambda: "node 1 would be promoted" in primary.run("pgbalancer ctl forecast").stdout, 60)
-    assert standby.query("SELECT pg_is_in_recovery()") == "t"
+
+    standby.run(f"rm {CONF}; pgbalancer join db1.example.com {token_in(said)}")
+    assert "backend_member1 = '1'" in primary.read(OVERRIDES)

@@ -49,8 +49,9 @@ TEST(only_settings_that_are_too_weak_change) {
     facts.settings["synchronous_commit"] = {"remote_apply", "configuration file"};
     facts.free_wal_bytes = 1 << 30;
     facts.slots = 9;
-    assert_true(planned_lines(facts) == "listen_addresses=0.0.0.0, :: synchronous_commit=remote_apply "
-                                        "hot_standby_feedback=on max_slot_wal_keep_size=256MB max_replication_slots=13! ");
+    assert_true(planned_lines(facts) ==
+                "listen_addresses=0.0.0.0, :: synchronous_commit=remote_apply "
+                "hot_standby_feedback=on max_slot_wal_keep_size=256MB max_replication_slots=13! ");
 }
 
 TEST(a_change_that_would_stop_a_standby_or_have_no_effect_is_refused) {
