@@ -13,8 +13,8 @@ namespace {
 
 constexpr std::string_view kServerRequestHeader = "pgbalancer-server 1";
 // In the order of ServerAction.
-constexpr std::string_view kServerActionNames[] = {"recover", "stop",  "start", "resume",
-                                                   "restart", "check", "fence", "admit"};
+constexpr std::string_view kServerActionNames[] = {"recover", "stop",  "start", "resume", "restart",
+                                                   "check",   "fence", "admit", "halt"};
 
 // ---- The types of values. None is called with an empty text. ----
 
@@ -113,7 +113,7 @@ std::string_view server_action_name(ServerAction action) { return kServerActionN
 Result<ServerAction> parse_server_action(std::string_view name) {
     const auto *found = std::ranges::find(kServerActionNames, name);
     if (found == std::end(kServerActionNames)) {
-        return Error{"the action must be recover, stop, start, resume, restart, check, fence or admit"};
+        return Error{"the action must be recover, stop, start, resume, restart, check, fence, admit or halt"};
     }
     return static_cast<ServerAction>(found - std::begin(kServerActionNames));
 }

@@ -19,7 +19,7 @@
 
 namespace pgbalancer {
 
-enum class ServerAction : uint8_t { recover, stop, start, resume, restart, check, fence, admit };
+enum class ServerAction : uint8_t { recover, stop, start, resume, restart, check, fence, admit, halt };
 
 std::string_view server_action_name(ServerAction action);
 Result<ServerAction> parse_server_action(std::string_view name);

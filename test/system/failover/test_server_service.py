@@ -135,6 +135,14 @@ def test_fence_ends_a_primary_that_hangs_and_spares_a_standby(moving):
     assert run("fence", environment) == ""
 
 
+def test_halt_stops_only_the_standby_that_is_named(moving):
+    primary, standby, other = moving.nodes
+    assert "is not a standby" in run("halt", variables(primary, standby), 1)
+    assert "belongs to the server on port" in run("halt", variables(standby, primary, NODE_DIRECTORY=other.data), 1)
+    run("halt", variables(standby, primary))
+    assert moving.roles() == ["primary", "down", "standby"]
+
+
 def test_a_crashed_primary_gets_a_login_when_it_starts_as_a_standby(moving):
     old, new, _ = moving.nodes
     environment = variables(old, new)
