@@ -80,12 +80,12 @@ Status MachineRemoval::check() {
     if (const Status kept = check_majority(*machines); !kept) {
         return kept;
     }
-    const auto connection = MemberConnection::connect_as_member(config_, peer_.id);
-    is_reachable_ = static_cast<bool>(connection);
+    auto connection = MemberConnection::connect_as_member(config_, peer_.id);
+    is_reachable_ = connection && connection->send(PeerMessageWriter(kPingRequestKind).take());
     if (!is_reachable_ && machine_numbered(*machines, peer_.id).is_alive) {
         return make_error("{} is running, but cannot be asked to stop: {}. Run \"systemctl disable --now pgbalancer\" "
                           "there, and try again",
-                          name_, connection.error().message);
+                          name_, connection ? "the connection was closed" : connection.error().message);
     }
     return Ok{};
 }
@@ -259,9 +259,8 @@ Status MachineRemoval::request(const CtlRequest &request) const {
     return accepted ? Status(Ok{}) : Error{answer->message};
 }
 
-// A standby has nothing to lose in an immediate shutdown.
 Status stop_own_standby(const Config &config, const BackendConfig &node, const LinePrinter &print) {
-    ServerRequest request{.action = ServerAction::fence};
+    ServerRequest request{.action = ServerAction::halt};
     for (const auto &[name, value] : command_environment(config, {.node = &node})) {
         request.values.emplace(name, value); // the service drops what is no part of a request
     }

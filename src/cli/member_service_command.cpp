@@ -65,7 +65,9 @@ int MemberRequestServer::serve_request(const PeerMessageReader &message) {
     }
     const LinePrinter printer = [this](std::string_view line) { print(visible(line)); };
     Status done = Error{"this release of pgbalancer does not know the request"};
-    if (message.kind() == kLeaveRequestKind) {
+    if (message.kind() == kPingRequestKind) {
+        done = Ok{};
+    } else if (message.kind() == kLeaveRequestKind) {
         log("this machine leaves the site");
         done = leave_site(config_, printer);
     } else if (message.kind() == kRemoveRequestKind) {

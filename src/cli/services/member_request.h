@@ -15,6 +15,7 @@ namespace pgbalancer {
 
 // The kinds of request.
 inline constexpr std::string_view kServerRequestKind = "server"; // encloses the text of a ServerRequest
+inline constexpr std::string_view kPingRequestKind = "ping";     // only tests the connection
 inline constexpr std::string_view kLeaveRequestKind = "leave";   // the answering member leaves the site
 inline constexpr std::string_view kRemoveRequestKind = "remove"; // the caller wants to be removed; field only_plan
 

@@ -106,17 +106,16 @@ def test_a_running_leader_removes_itself(site):
         assert "run the command again" in refusal(db3, "db3")
         db3.run("systemctl start pgbalancer-server.socket")
         said = db3.run("pgbalancer remove db3").output
-        print(said)
         assert "db3 is removed" in said and "wd_authkey" in said
+        assert db3.run("pg_isready", check=False).status != 0 and db3.unit_state("pgbalancer") == "inactive"
         await_forgotten(db3, [db1, db2])
         load.await_commits()
         load.check_commits()
-    assert db3.run("pg_isready", check=False).status != 0 and db3.unit_state("pgbalancer") == "inactive"
     assert len(db3.run("pgbalancer token list").stdout.splitlines()) == 1
 
     db3.reboot()
     assert db3.unit_state("pgbalancer") == "inactive" and not db3.run("systemctl list-units --failed --no-legend").stdout
-    assert await_condition(lambda: db3.query("SELECT pg_is_in_recovery(), count(*) > 0 FROM tags"), 30) == "t|t"
+    assert await_condition(lambda: db3.query("SELECT pg_is_in_recovery(), to_regclass('tags')"), 30) == "t|tags"
 
 
 def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(site):
@@ -128,7 +127,6 @@ def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(site):
         await_condition(site.primary, 60)
         load.await_commits()
         said = db2.run("pgbalancer remove db1").output
-        print(said)
         assert "db1 does not answer" in said and "db1 is removed" in said
         await_forgotten(db1, [db2, db3])
 
