@@ -5,6 +5,7 @@
 #include "failover/operations/steps.h"
 
 #include "common/log.h"
+#include "ipc/operation_hints.h"
 
 #include <optional>
 
@@ -250,7 +251,7 @@ class Switchover {
         if (demotion_.leaves_primary_running()) {
             outcome += fmt::format("; {} was left running and needs recovery", op_.name(primary_));
         } else if (op_.hands_over) {
-            outcome += fmt::format("; {} is stopped, and will start as a standby", op_.name(primary_));
+            outcome += fmt::format("; {} {}", op_.name(primary_), kStartsAsStandby);
         } else if (Status started = demotion_.start(); !started) {
             outcome += "; " + started.error().message;
         }

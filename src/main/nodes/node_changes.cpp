@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/conditions.h"
+#include "ipc/operation_hints.h"
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/lost_commits.h"
 #include "main/nodes/node_table.h"
@@ -490,6 +491,12 @@ std::string NodeTable::reason_of(int index, NodeStatus status) const {
         const bool is_foreign = node.published.fault == NodeFault::other_cluster;
         return fmt::format("former primary; {}{}", reason,
                            is_foreign ? "; with an empty data directory, the node needs recovery" : "");
+    }
+    Operation last;
+    const bool was_handed_over = shared_.read_operation(shared_.last_operation(), last) && last.old_primary == index &&
+                                 last.message.view().find(kStartsAsStandby) != std::string_view::npos;
+    if (node.is_guarded || was_handed_over) {
+        return "former primary, which will start as a standby" + (reason.empty() ? "" : "; " + reason);
     }
     return fmt::format("{}; the node needs recovery",
                        !reason.empty() ? "former primary; " + reason

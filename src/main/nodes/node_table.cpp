@@ -228,6 +228,7 @@ void NodeTable::configure(const Config &config) {
         node.configured_weight = backend.weight;
         node.published.weight = node.weight.value_or(backend.weight);
         node.many_servers = backend.many_servers;
+        node.is_guarded = config.use_watchdog && config.guard_primary && backend.member >= 0;
         longest_check_ = std::max(longest_check_, backend.health_check_timeout);
         node.allow_to_failover = backend.allow_to_failover && config.backend_discovery.empty();
         if (backend.always_primary) {

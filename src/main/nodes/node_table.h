@@ -239,6 +239,7 @@ class NodeTable {
         bool was_primary = false;  // the node has been the primary, and has not answered as a standby since
         bool many_servers = false; // backend_flag MANY_SERVERS
         bool allow_to_failover = true;
+        bool is_guarded = false; // guard_primary keeps the server from starting as a second primary
         bool split_brain_logged = false;
         bool was_used = false; // the node was up at some time since pgbalancer started
         bool has_received =

@@ -69,6 +69,7 @@ def test_the_primary_is_handed_over_only_at_a_shutdown_and_returns_as_a_standby(
     assert new.query("SELECT slot_name FROM pg_replication_slots WHERE restart_lsn IS NULL") == []
 
     end(old, signal.SIGINT)
+    await_condition(lambda: all("which will start as a standby" in ctl(one, "nodes") for one in group), what="no recovery is advised")
     old.start()
     await_condition(lambda: status_of(group[0], 0) == "up", 30, "the old primary is in use")
     assert moving.await_same_rows("ledger") > 0 and not any(outcomes(one, "recovery") for one in group)
