@@ -7,7 +7,6 @@
 
 #include <csignal>
 #include <list>
-#include <poll.h>
 
 namespace pgbalancer {
 
@@ -24,14 +23,9 @@ class CheckProcess {
     void abandon() const { context_.kill_check(pid_); } // not reaped yet, so the pid cannot have been reused
 
   private:
-    // The event may be for an earlier socket with this number. That socket stays in the epoll set while a newly forked
-    // process has a copy, because the event loop removes it only after it was closed.
     void on_worker_closed(short) {
-        pollfd state{.fd = socket_.get(), .events = POLLRDHUP, .revents = 0};
-        if (poll(&state, 1, 0) > 0) {
-            closed_.disarm();
-            abandon();
-        }
+        closed_.disarm();
+        abandon();
     }
 
     const AuthenticatorContext &context_;
@@ -81,7 +75,7 @@ class AuthenticatorProcess final : private ControlLoop {
         (void)context_.control.send(ControlType::reload_done);
     }
 
-    EventLoop loop_;
+    EventLoop loop_{{.forks = true}};
     AuthenticatorContext context_;
     UniqueFd requests_;
     std::list<CheckProcess> checks_;

@@ -306,7 +306,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     Config config_;
     SharedState &shared_;
     PositionWakeups wakeups_;
-    EventLoop loop_{EventLoop::Timers::precise}; // for CommitSampler
+    EventLoop loop_{{.precise_timers = true}}; // for CommitSampler
     ControlChannel control_;
     TimerEvent ready_timer_;
     AddressBook addresses_{loop_, [this](int index) { on_addresses_changed(index); }};

@@ -23,11 +23,17 @@ namespace pgbalancer {
 
 class EventLoop {
   public:
-    // Ordinary timers can be late by a kernel tick, up to 10 ms. Precise ones cost a system call in each turn.
-    enum class Timers { ordinary, precise };
+    struct Options {
+        // Ordinary timers can be late by a kernel tick, up to 10 ms. Precise ones cost a system call in each turn.
+        bool precise_timers = false;
+        // Set this in a process that forks. Otherwise a disarmed descriptor leaves the epoll set only at the next turn,
+        // which saves system calls but fails after close(). A child's copy would then keep the descriptor in the set,
+        // and its events would reach the next descriptor with that number.
+        bool forks = false;
+    };
 
-    EventLoop() : EventLoop(Timers::ordinary) {}
-    explicit EventLoop(Timers timers) {
+    EventLoop() : EventLoop(Options{}) {}
+    explicit EventLoop(Options options) {
         // By default libevent writes to standard error, for example a false warning when a child process sets up its
         // own signals after the parent did.
         event_set_log_callback([](int severity, const char *message) {
@@ -37,11 +43,11 @@ class EventLoop {
         if (config == nullptr) {
             abort();
         }
-        // Only one thread uses this base, so it needs no locks. The changelist saves epoll_ctl calls.
+        // Only one thread uses this base, so it needs no locks.
         event_config_set_flag(config, EVENT_BASE_FLAG_NOLOCK);
-        event_config_set_flag(config, EVENT_BASE_FLAG_EPOLL_USE_CHANGELIST);
+        event_config_set_flag(config, options.forks ? 0 : EVENT_BASE_FLAG_EPOLL_USE_CHANGELIST);
         event_config_set_flag(config, EVENT_BASE_FLAG_NO_CACHE_TIME);
-        event_config_set_flag(config, timers == Timers::precise ? EVENT_BASE_FLAG_PRECISE_TIMER : 0);
+        event_config_set_flag(config, options.precise_timers ? EVENT_BASE_FLAG_PRECISE_TIMER : 0);
         base_ = event_base_new_with_config(config);
         event_config_free(config);
         if (base_ == nullptr) {

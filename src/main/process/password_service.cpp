@@ -333,7 +333,7 @@ class PasswordServer {
     const Config &config_;
     int listener_;
     uint64_t last_number_; // starts at random, to differ from the password numbers of an earlier process
-    EventLoop loop_;
+    EventLoop loop_{{.forks = true}};
     std::map<std::vector<std::pair<std::string, std::string>>, CacheEntry> cache_;
     std::vector<std::unique_ptr<PasswordClient>> clients_;
     std::vector<std::unique_ptr<PasswordRun>> ended_;
