@@ -142,7 +142,8 @@ std::string row_lines(const TableRow &row, const std::vector<size_t> &widths, co
     return text;
 }
 
-// Returns the lines with the row's values whose columns have no room. Short values come first, and share a line.
+// A column that does not fit has the width 0. Returns this row's values of such columns, as lines to print below the
+// row. Short values come first, and share a line.
 std::string values_below(const TableRow &row, const TableRow &heading, const std::vector<size_t> &widths,
                          size_t width) {
     std::vector<std::string> values;

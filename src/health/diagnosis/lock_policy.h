@@ -16,7 +16,7 @@ namespace pgbalancer {
 // A server is asked for its locks when a statement has run there for this long.
 inline constexpr int64_t kSlowStatementMs = 2000;
 
-// A server process that blocks others and waits for no lock itself, or a prepared transaction, whose `pid` is 0.
+// The cause of a lock wait: a server process that waits for no lock itself, or a prepared transaction (`pid` is 0).
 struct LockHolder {
     int node = 0;
     int32_t pid = 0;

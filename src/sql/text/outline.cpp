@@ -42,7 +42,7 @@ enum class Keyword : uint8_t {
     clause,      // begins a list in which a name has another role than before
     data_clause, // likewise, and the statement's literals are data from here on
     data_verb,   // if it is the first word, the statement's literals are data
-    takes_name,  // a function whose literals name a setting or a sequence
+    takes_name,  // a function such as set_config or nextval: its literals are names, and not data
 };
 
 // The bytes of a word of at most eight letters, in lower case.

@@ -710,13 +710,10 @@ def test_a_restarted_pgbalancer_promotes_no_standby_beside_a_pending_promotion(m
     assert role_of(slow) == "primary" and role_of(other) != "primary"
 
 
-def test_a_request_promotes_no_standby_beside_a_pending_promotion(moving, guard):
-    old, slow, other = moving.nodes
-    slow.set(max_standby_streaming_delay=-1, max_standby_archive_delay=-1)
-    slow.reload()
-    balancer = guard(backend_flag2="DISALLOW_TO_FAILOVER")
-    assert writes(balancer)
-    moving.await_replay()
+@contextlib.contextmanager
+def pending_promotion(moving, balancer):
+    """Stops the primary. Node 1 gets the request for its promotion, but a report blocks its replay until the block ends."""
+    old, slow, _ = moving.nodes
     with contextlib.closing(slow.connect()) as report:
         report.execute("BEGIN; SELECT FROM written")
         old.query("ALTER TABLE written ADD m int")
@@ -724,8 +721,23 @@ def test_a_request_promotes_no_standby_beside_a_pending_promotion(moving, guard)
         await_successor(balancer, 1)
         end(old, signal.SIGINT)
         await_condition((slow.data / "promote").exists, 30, "the standby has the request")
-        ctl(balancer, "maintenance", "on")
-        processes.send_signal(int(re.findall(r"failover begins, operation \d+, PID (\d+)", balancer.log_text())[-1]), signal.SIGKILL)
+        yield
+
+
+def kill_failover(balancer) -> None:
+    ctl(balancer, "maintenance", "on")
+    processes.send_signal(int(re.findall(r"failover begins, operation \d+, PID (\d+)", balancer.log_text())[-1]), signal.SIGKILL)
+
+
+def test_a_request_promotes_no_standby_beside_a_pending_promotion(moving, guard):
+    _, slow, other = moving.nodes
+    slow.set(max_standby_streaming_delay=-1, max_standby_archive_delay=-1)
+    slow.reload()
+    balancer = guard(backend_flag2="DISALLOW_TO_FAILOVER")
+    assert writes(balancer)
+    moving.await_replay()
+    with pending_promotion(moving, balancer):
+        kill_failover(balancer)
         await_outcome(balancer, "failover")
         ctl(balancer, "promote", "2")
         outcome = await_outcome(balancer, "failover", 2)
@@ -752,16 +764,9 @@ def test_the_old_primary_gets_no_writes_beside_a_pending_promotion(moving, guard
     settings = {"cluster_admin_user": None} if how == "no superuser" else {}
     balancers = guards(count, backend_tags2="nofailover", failover_command_timeout="2s", failover_hold_timeout="1s", **settings)
     leader = balancers[0]
-    with contextlib.closing(slow.connect()) as report:
-        report.execute("BEGIN; SELECT FROM written")
-        old.query("ALTER TABLE written ADD m int")
-        await_condition(lambda: slow.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 20, "the replay is blocked")
-        await_successor(leader, 1)
-        end(old, signal.SIGINT)
-        await_condition((slow.data / "promote").exists, 30, "the standby has the request")
+    with pending_promotion(moving, leader):
         if how == "operation killed":
-            assert leader.command("ctl", "maintenance", "on").returncode == 0
-            processes.send_signal(int(re.findall(r"failover begins, operation \d+, PID (\d+)", leader.log_text())[-1]), signal.SIGKILL)
+            kill_failover(leader)
             old.start()
         else:
             for balancer in reversed(balancers):
