@@ -422,7 +422,7 @@ std::string run_steady_load(unsigned seed) {
             client.only_statement = i < 2 * workers * users ? kWorkOnPrimary : kWork;
         }
     }
-    scenario.run(standbys > 1 ? 6000 : 3000); // a standby with few clients claims its share only after a rare long wait
+    scenario.run(standbys > 0 ? 6000 : 3000); // a standby with few clients claims its share only after a rare long wait
     scenario.logins = 0;
     scenario.run(1000);
     const int logins = scenario.logins;
