@@ -275,6 +275,8 @@ def installed(site: Site, primary: Machine, name: str = "pool"):
     # A later `init` refuses to change the passwords of roles that are in use.
     in_use = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename ~ '^pgbalancer'"
     await_condition(lambda: primary.ask(in_use, "db1") == 0)
+    # A later `init` would leave failover to the recorded promoter.
+    primary.ask("WITH gone AS (DELETE FROM pg_shdescription WHERE description ~ '^pgbalancer promotes') SELECT 0", "db1")
 
 
 def api_password(report: str) -> str:
