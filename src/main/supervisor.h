@@ -177,7 +177,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void update_status();
     void report_waits();
 
-    EventLoop loop_;
+    EventLoop loop_{{.forks = true}};
     Config config_;
     Parts parts_;
     SharedState &shared_;
