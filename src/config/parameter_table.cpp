@@ -991,7 +991,8 @@ constexpr Parameter kTable[] = {
      "It must be the port of pgbalancer-member.socket on every machine."},
     {"guard_primary", watchdog, BoolType{&Config::guard_primary}, kGuardedReload,
      "Lets this member's own server run as a primary only while the members agree that it is the primary.",
-     "The own server is the node whose backend_memberN names this member. pgbalancer init --cluster turns this on."},
+     "The own server is the node whose backend_memberN names this member. pgbalancer init --cluster turns this on. "
+     "See 'Guarding the primary' in FAILOVER.md."},
     {"wd_priority", watchdog, IntType{&Config::wd_priority, 0, 1000}, kReload,
      "Default for wd_priorityN, the priority in leader elections."},
     {"wd_election_timeout", watchdog, milliseconds(&Config::wd_election_timeout, 200ms, 10s), kRestart,
@@ -1085,7 +1086,8 @@ constexpr Parameter kTable[] = {
      "How long a token is valid."},
     {"rest_api_users_file", rest_api, TextType{&Config::rest_api_users_file, TextKind::path}, kGuardedReload,
      "File with the REST API users, one name:role:verifier per line.",
-     "The role is viewer, operator or admin. The verifier uses SCRAM-SHA-256."},
+     "The role is viewer, operator or admin. The verifier uses SCRAM-SHA-256. With use_watchdog, a change by request applies to all "
+     "members, for users and for keys."},
     {"rest_api_keys_file", rest_api, TextType{&Config::rest_api_keys_file, TextKind::path}, kGuardedReload,
      "File with the API keys, one name:role:hash per line, as written by `bctl apikey create`."},
     {"rest_api_local_changes", rest_api, choice<&Config::rest_api_local_changes>(kLocalChanges), kGuardedReload,
