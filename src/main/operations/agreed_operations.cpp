@@ -118,6 +118,14 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
         shared_.publish_operation(published);
     }
     const bool same = before.published.id == published.id;
+    // The leader may begin the next operation before it has proposed the end of the last.
+    if (before.published.id < published.id && shared_.read_operation(before.published.id, known) &&
+        known.state == OperationState::running) {
+        known.state = OperationState::failed;
+        known.ended_us = wall_now_us();
+        known.message.set(fmt::format("the outcome is not known here; operation {} has begun since", published.id));
+        shared_.publish_operation(known);
+    }
     if (record_.promoted && !(same && before.promoted) && published.kind == OperationKind::restart && same) {
         parts_.nodes.promote(published.node, published.old_primary); // the restarted primary accepts connections again
     }

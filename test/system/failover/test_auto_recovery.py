@@ -193,3 +193,12 @@ def test_a_diverged_standby_is_recovered(moving, guard):
     await_condition(lambda: began in balancer.log_text(), 40)
     await_condition(lambda: status_of(balancer, 0) == "up", 60)
     assert old.query("SELECT n FROM written WHERE n = 0") == []
+
+
+def test_a_recovery_that_a_failover_cancels_ends_at_every_pgbalancer(moving, guards):
+    leader, follower, _ = guards(3, recovery_command="exec sleep 600")
+    ctl(leader, "recover", "2", "--force")
+    await_condition(lambda: "running" in ctl(follower, "operations"), what="the follower knows the recovery")
+    end(moving.primary, signal.SIGKILL)
+    assert await_outcome(leader, "failover").startswith("succeeded")
+    await_condition(lambda: "running" not in ctl(follower, "operations"), what="no operation is running")
