@@ -148,5 +148,6 @@ def test_a_new_machine_replaces_the_lost_primary(site):
     with site.event("replacement of the primary and leader"):
         lost.power_off()
         site.await_loss(lost)
+        join = join_command(type_in(site.machines.primary(), from_manual("pgbalancer token")))
         lost.wipe()
-        type_in(lost, join_command(type_in(site.machines.primary(), from_manual("pgbalancer token"))))
+        type_in(lost, join)
