@@ -26,7 +26,7 @@ constexpr const char *kJoinHelp =
 It says what it will change. After an interruption, run it again.
 
 Usage:
-  pgbalancer join HOST [TOKEN] [OPTION]...
+  pgbalancer join HOST[:PORT] [TOKEN] [OPTION]...
 
 HOST is the member on which "pgbalancer init --cluster" or "pgbalancer token" has printed the TOKEN.
 Without TOKEN and --token-file, the token is read from standard input.
@@ -48,17 +48,27 @@ constexpr std::chrono::minutes kJoinAnswerTimeout{10};
 struct JoinOptions {
     bool help = false;
     bool yes = false;
-    std::string site_host;
+    std::string site_host; // as given
+    ServerAddress member;
     std::string token;
     std::string token_file;
     std::string own_host;
     JoinChoices choices;
 };
 
+// The port is 0 if it is no number.
+ServerAddress member_address_in(const std::string &text) {
+    const size_t colon = text.rfind(':');
+    if (colon == std::string::npos || PeerAddress::from_text(text)) {
+        return {text, Config().wd_service_port};
+    }
+    return {std::string(host_of(text)), number_or_zero<uint16_t>(text.substr(colon + 1))};
+}
+
 Status check_join_options(const JoinOptions &options) {
     const JoinChoices &choices = options.choices;
-    if (options.site_host.empty()) {
-        return Error{"join needs the host of a member"};
+    if (options.member.host.empty() || options.member.port == 0) {
+        return Error{"join needs a member as HOST or HOST:PORT"};
     }
     if (!options.token.empty() && !options.token_file.empty()) {
         return Error{"give either a token or --token-file"};
@@ -104,6 +114,7 @@ Result<JoinOptions> parse_join_options(std::span<const std::string> words) {
         (options.site_host.empty() ? options.site_host : options.token) = word;
         return Ok{};
     });
+    options.member = member_address_in(options.site_host);
     choices.has_server = choices.has_server && !choices.is_witness;
     const Status valid = !read || options.help ? read : check_join_options(options);
     return valid ? Result<JoinOptions>(options) : valid.error();
@@ -173,7 +184,7 @@ class JoinCommand {
 
     // Each request has a connection of its own, because the user may think for long in between.
     Result<std::string> ask_site(const JoinRequest &request) {
-        auto connection = MemberConnection::connect_with_token(options_.site_host, Config().wd_service_port, token_);
+        auto connection = MemberConnection::connect_with_token(options_.member.host, options_.member.port, token_);
         const Status sent = connection ? connection->send(join_message(request)) : connection.error();
         if (!sent) {
             return sent.error();
@@ -185,7 +196,7 @@ class JoinCommand {
     // Returns without an admission if this machine is a member already.
     Status enter_site() {
         const auto token = obtain_join_token(options_);
-        const auto machine = token ? find_this_machine(options_.own_host, options_.site_host) : token.error();
+        const auto machine = token ? find_this_machine(options_.own_host, options_.member.host) : token.error();
         if (!machine) {
             return machine.error();
         }
