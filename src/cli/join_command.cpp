@@ -265,7 +265,7 @@ class JoinCommand {
         record_ = {.site_host = options_.site_host,
                    .identity = site.identity,
                    .own_address = own_address_,
-                   .aside = fmt::format("/var/lib/postgresql/{}/{}.unused-{}", plan.version, plan.cluster_name,
+                   .aside = fmt::format("/var/lib/postgresql/unused-{}-{}-{}", plan.version, plan.cluster_name,
                                         wall_now_us() / 1'000'000),
                    .plan = plan};
         fmt::print("This will:\n");

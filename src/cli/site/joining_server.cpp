@@ -339,6 +339,8 @@ Status prepare_empty_cluster(const JoinRecord &record) {
     auto cluster = find_planned_cluster(plan);
     const bool is_new = cluster && !*cluster;
     if (is_new) {
+        // With --datadir, pg_createcluster would give this directory to root.
+        (void)program_output_as(kServerAccount, {"mkdir", "-p", "/var/lib/postgresql/" + plan.version});
         const auto created =
             program_output({"pg_createcluster", "--start-conf=auto", fmt::format("--port={}", plan.port),
                             "--datadir=" + plan.data_directory, plan.version, plan.cluster_name, "--", "--no-sync"});

@@ -75,8 +75,9 @@ def check_refusals(db1, db2, command: str) -> None:
     check_refusal(db1, db2, command, "This will:", "nothing was changed", terminal=True, input="n\n")
 
 
-def test_three_commands_make_a_site_of_a_server_with_data(machines):
-    db1, db2, db3 = machines
+def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
+    machines = no_machines
+    [db1] = machines.add()
     db1.run(f"{TABLESPACE}; {LOCALE}")
     db1.query("CREATE TABLESPACE space LOCATION '/srv/space'; CREATE DATABASE shop; ALTER SYSTEM SET work_mem = '7MB';"
               "ALTER SYSTEM SET max_connections = 150")
@@ -86,9 +87,10 @@ def test_three_commands_make_a_site_of_a_server_with_data(machines):
     db1.write(f"{db1.config_directory}/pg_hba.conf", "host shop all 198.51.100.0/24 scram-sha-256\n", append=True)
     db1.run(f"systemctl restart {db1.postgres_unit}")
     command = found_site(db1)
-    check_refusals(db1, db2, command)
 
     with Load(machines, direct=False) as load:
+        db2, db3 = machines.add(2)
+        check_refusals(db1, db2, command)
         said = join(db2, command, terminal=True, input="y\n")
         assert "2 members and 2 servers, and no protection yet" in said and "Ready" not in said
         aside = re.search(r"move its files to (\S+)", said)[1]
