@@ -15,6 +15,9 @@ namespace pgbalancer {
 
 namespace {
 
+// A failover waits until an abandoned recovery has ended, and that recovery may be querying the lost primary.
+constexpr std::chrono::milliseconds kAbandonedQueryTime{200};
+
 using namespace std::chrono_literals;
 
 // A blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a deadline.
@@ -26,8 +29,9 @@ class ServerSession {
 
     // Runs each statement on the session of its node, and connects first if necessary. A timeout or a connection
     // failure closes the connection.
+    // The time limit shrinks to kAbandonedQueryTime when the other end of `control` is closed; -1 = no such socket.
     static void query_in_parallel(std::span<ServerSession> sessions, std::span<ServerQuery> queries,
-                                  std::chrono::milliseconds timeout);
+                                  std::chrono::milliseconds timeout, int control);
 
     void close() {
         login_.close();
@@ -68,8 +72,8 @@ ServerSession::ServerSession(const BackendConfig &server, std::string address, c
 }
 
 void ServerSession::query_in_parallel(std::span<ServerSession> sessions, std::span<ServerQuery> queries,
-                                      std::chrono::milliseconds timeout) {
-    const auto deadline = monotonic_now() + timeout;
+                                      std::chrono::milliseconds timeout, int control) {
+    auto deadline = monotonic_now() + timeout;
     for (ServerQuery &query : queries) {
         sessions[query.node].begin(query);
     }
@@ -84,8 +88,13 @@ void ServerSession::query_in_parallel(std::span<ServerSession> sessions, std::sp
         for (const ServerQuery &query : queries) {
             wait = is_running(query) ? std::min(wait, sessions[query.node].add_awaited(watched)) : wait;
         }
+        watched.push_back({.fd = control, .events = 0, .revents = 0});
         heartbeat();
         poll(watched.data(), watched.size(), static_cast<int>(wait.count()));
+        if (watched.back().revents != 0) {
+            deadline = std::min(deadline, monotonic_now() + kAbandonedQueryTime);
+            control = -1;
+        }
         for (ServerQuery &query : queries) {
             if (is_running(query)) {
                 sessions[query.node].advance(); // harmless if nothing has arrived
@@ -235,7 +244,9 @@ void ServerSession::fail() {
 
 class RealSurroundings final : public Surroundings {
   public:
-    explicit RealSurroundings(const OperationContext &context) : commands_(context.commands) {
+    explicit RealSurroundings(const OperationContext &context)
+        : commands_(context.commands),
+          control_(context.operation.kind == OperationKind::recovery ? context.control.get() : -1) {
         for (int node = 0; node < std::ssize(context.config.backends); node++) {
             NodeObservation seen;
             const int version = context.shared->read_observation(node, seen) ? seen.server_version : 0;
@@ -249,7 +260,7 @@ class RealSurroundings final : public Surroundings {
 
     void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) override {
         ServerSession::query_in_parallel(std::this_thread::get_id() == main_thread_ ? sessions_ : thread_sessions_,
-                                         queries, timeout);
+                                         queries, timeout, control_);
     }
 
     Status run(CommandSpec command) override {
@@ -282,6 +293,7 @@ class RealSurroundings final : public Surroundings {
     // libpq's PG… variables are removed from this process, but passed to commands.
     const EnvironmentVariables environment_ = clear_libpq_environment();
     CommandRunner &commands_;
+    const int control_; // the socket to the supervisor; -1 unless the operation is a recovery
     std::vector<ServerSession> sessions_;
     std::vector<ServerSession> thread_sessions_;
     const std::thread::id main_thread_ = std::this_thread::get_id();
