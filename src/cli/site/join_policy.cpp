@@ -96,9 +96,8 @@ Status check_existing_cluster(const LocalCluster &local, const PrimaryDescriptio
         return make_error("the cluster {} has data of its own. {}", cluster.label(), kOtherClusterHint);
     }
     if (local.content == ClusterContent::unknown) {
-        return make_error(
-            "the cluster {} may have data of its own: it does not answer, and was not shut down cleanly. {}",
-            cluster.label(), kOtherClusterHint);
+        return make_error("the cluster {} may have data of its own: start it, so that join can look into it. {}",
+                          cluster.label(), kOtherClusterHint);
     }
     return Ok{};
 }

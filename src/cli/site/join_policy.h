@@ -21,9 +21,9 @@ struct JoinChoices {
 
 enum class ClusterContent : uint8_t {
     empty,
-    unused, // nothing was ever created in it
+    unused, // it has only what initdb has created
     used,
-    unknown, // it has crashed, or is no complete data directory
+    unknown, // it has run, and does not answer now
 };
 
 struct LocalCluster {

@@ -68,30 +68,40 @@ std::string control_value(std::string_view output, std::string_view label) {
     return {};
 }
 
-// pg_control counts the objects that were ever created, but only up to the last checkpoint.
+// A cluster without further databases has only these two that accept connections.
+ClusterContent content_by_catalogs(const DebianCluster &cluster) {
+    const std::string query = fmt::format(
+        "SELECT count(*) FROM (SELECT oid FROM pg_database UNION ALL SELECT oid FROM pg_authid UNION ALL "
+        "SELECT oid FROM pg_tablespace UNION ALL SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' UNION ALL "
+        "SELECT objid FROM pg_depend UNION ALL SELECT oid FROM pg_class) objects WHERE oid >= {} "
+        "UNION SELECT count(*) FROM pg_largeobject_metadata",
+        kFirstUserOid);
+    for (const char *database : {"template1", "postgres"}) {
+        const auto counts = program_output_as(
+            cluster.owner, {"psql", "--cluster", cluster.label(), "-XAtw", "-d", database, "-c", query});
+        if (!counts || *counts != "0\n") {
+            return counts ? ClusterContent::used : ClusterContent::unknown;
+        }
+    }
+    return ClusterContent::unused;
+}
+
+// Only its catalogs tell for sure whether a cluster is used, because ANALYZE takes object identifiers too.
 LocalCluster inspect_local_cluster(const DebianCluster &cluster) {
     if (data_entries(cluster.data_directory).empty()) {
         return {.cluster = cluster, .content = ClusterContent::empty};
     }
-    const auto read_control = [&] {
-        const auto output =
-            program_output({server_program(cluster.version, "pg_controldata"), "-D", cluster.data_directory});
-        return output ? *output : "";
-    };
-    const auto has_objects = [](const std::string &control) {
-        return number_or_zero<uint32_t>(control_value(control, "Latest checkpoint's NextOID")) >= kFirstUserOid;
-    };
-    std::string control = read_control();
-    bool is_current = control_value(control, "Database cluster state") == "shut down";
-    if (cluster.is_running && !cluster.is_standby && !has_objects(control)) {
-        is_current = static_cast<bool>(program_output_as(
-            cluster.owner, {"psql", "--cluster", cluster.label(), "-Xw", "-d", "template1", "-c", "CHECKPOINT"}));
-        control = read_control();
-    }
+    const auto output =
+        program_output({server_program(cluster.version, "pg_controldata"), "-D", cluster.data_directory});
+    const std::string control = output ? *output : "";
+    const bool is_untouched =
+        control_value(control, "Database cluster state") == "shut down" &&
+        number_or_zero<uint32_t>(control_value(control, "Latest checkpoint's NextOID")) < kFirstUserOid;
     return {.cluster = cluster,
-            .content = has_objects(control) || cluster.is_standby ? ClusterContent::used
-                       : is_current && !control.empty()           ? ClusterContent::unused
-                                                                  : ClusterContent::unknown,
+            .content = cluster.is_standby   ? ClusterContent::used
+                       : cluster.is_running ? content_by_catalogs(cluster)
+                       : is_untouched       ? ClusterContent::unused
+                                            : ClusterContent::unknown,
             .system_identifier = control_value(control, "Database system identifier")};
 }
 
@@ -173,18 +183,30 @@ Status stop_cluster(DebianCluster &cluster) {
     return stopped && control("status") ? status_of_program(control("stop")) : stopped;
 }
 
+// An interrupted run may have stopped the cluster, and users may have filled it since.
+ClusterContent content_before_stop(DebianCluster &cluster) {
+    const ClusterContent content = inspect_local_cluster(cluster).content;
+    if (content != ClusterContent::unknown || !program_output({"systemctl", "start", cluster.unit()})) {
+        return content;
+    }
+    return content_by_catalogs(cluster);
+}
+
 // Moves the contents, because the data directory may be a mount point. PG_VERSION goes first, so a later run can tell
 // that the rest belongs to an unused cluster.
-Status move_unused_cluster(const DebianCluster &cluster, const std::string &aside) {
+Status move_unused_cluster(DebianCluster &cluster, const std::string &aside) {
     const std::string version_file = cluster.data_directory + "/PG_VERSION";
     const bool has_begun = path_exists(aside + "/PG_VERSION") && !path_exists(version_file);
-    const ClusterContent content = has_begun ? ClusterContent::unused : inspect_local_cluster(cluster).content;
+    const ClusterContent content = has_begun ? ClusterContent::unused : content_before_stop(cluster);
+    if (content == ClusterContent::empty) {
+        return status_of_program(
+            program_output_as(cluster.owner, {"mkdir", "-p", "-m", "700", cluster.data_directory}));
+    }
     if (content != ClusterContent::unused) {
-        return content == ClusterContent::empty
-                   ? status_of_program(
-                         program_output_as(cluster.owner, {"mkdir", "-p", "-m", "700", cluster.data_directory}))
-                   : make_error("the cluster {} is no longer unused; it is stopped now, and otherwise unchanged",
-                                cluster.label());
+        return make_error("the cluster {} may have data of its own by now, so it is left alone", cluster.label());
+    }
+    if (Status stopped = stop_cluster(cluster); !stopped) {
+        return stopped;
     }
     std::vector<std::vector<std::string>> programs;
     if (!has_begun) {
@@ -349,8 +371,7 @@ Status prepare_empty_cluster(const JoinRecord &record) {
     if (!cluster || !*cluster) {
         return cluster ? Error{"pg_lsclusters does not list the new cluster"} : cluster.error();
     }
-    Status done = stop_cluster(**cluster);
-    done = done ? move_unused_cluster(**cluster, record.aside) : done;
+    Status done = move_unused_cluster(**cluster, record.aside);
     done = done && is_new ? status_of_program(program_output_as((*cluster)->owner, {"rm", "-rf", record.aside})) : done;
     return done ? write_cluster_files(**cluster, record) : done;
 }

@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// Changes nothing. A running cluster that may be unused gets a checkpoint.
+// Changes nothing.
 Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, const std::string &name, bool has_server);
 
 // Fails unless the plan's port is free, and its directories can take the copy. Changes nothing.

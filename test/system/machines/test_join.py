@@ -90,6 +90,7 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
 
     with Load(machines, direct=False) as load:
         db2, db3 = machines.add(2)
+        db2.run("vacuumdb --all --analyze", user="postgres")  # as autovacuum does; this takes object identifiers
         check_refusals(db1, db2, command)
         said = join(db2, command, terminal=True, input="y\n")
         assert "2 members and 2 servers, and no protection yet" in said and "Ready" not in said
@@ -172,8 +173,8 @@ def test_a_standby_is_adopted_a_witness_votes_and_a_failover_does_not_wait_for_a
     await_text(db4, "/root/said", "% copied")
     assert db1.query("SELECT active FROM pg_replication_slots WHERE slot_name = 'pgbalancer_node_3'") == "t"
     db1.query("CREATE TABLE during_the_copy ()")
-    db1.power_off()
-    await_condition(lambda: db2.query("SELECT pg_is_in_recovery()") == "f", 60, "db2 is promoted", interval=0.25)
+    db1.power_off()  # the leader too, so the next leader begins the recovery again before it misses the primary
+    await_condition(lambda: db2.query("SELECT pg_is_in_recovery()") == "f", 15, "db2 is promoted", interval=0.25)
     await_text(db4, "/root/said", "to continue")
     print(db4.read("/root/said"))
     db4.run("rm /srv/slow")
