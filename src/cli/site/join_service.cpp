@@ -26,7 +26,7 @@ constexpr std::chrono::milliseconds kAdmissionRetryDelay{200};
 constexpr int kAdmissionAttempts = 25;
 
 // The files that the configuration names. Those beside it and in work_dir are the site's, and are copied. Any other
-// belongs to the machine. The API users and keys are left out, because the members agree on them.
+// belongs to the machine.
 struct NamedFiles {
     std::vector<std::string> beside = {};
     std::vector<std::string> in_work_dir = {};
@@ -50,6 +50,8 @@ NamedFiles files_named_by(const Config &config) {
                                    config.backend_ssl_crl_file,
                                    config.backend_ssl_cert,
                                    config.backend_ssl_key,
+                                   config.rest_api_users_file,
+                                   config.rest_api_keys_file,
                                    hba.parent_path() / "pool_ident.conf"};
     std::ranges::sort(paths);
     paths.erase(std::unique(paths.begin(), paths.end()), paths.end());

@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from support.machines import hand_written
 from support.machines.group import VIRTUAL_ADDRESS, on_each
 from support.machines.load import Load
@@ -135,7 +137,10 @@ def test_simultaneous_joins_take_turns_and_go_on_after_an_interruption(machines)
     on_each(others, lambda machine: machine.run(f"systemd-run --unit=join -p StandardOutput=file:/root/said {commands[machine]}"))
 
     def find_waiting():
-        return [machine for machine in others if "Waiting for the recovery" in machine.read("/root/said")]
+        said = {machine: machine.read("/root/said") for machine in others}
+        if any("pgbalancer: " in text for text in said.values()):
+            pytest.fail(f"a join has failed: {said}")
+        return [machine for machine in others if "Waiting for the recovery" in said[machine]]
 
     [waiting] = await_condition(find_waiting, 120, "one machine waits for the other's copy", interval=0.25)
     [copying] = [machine for machine in others if machine is not waiting]
