@@ -3,6 +3,7 @@
 import re
 
 from support.machines.load import LOGIN
+from support.paths import ROOT
 
 LIBRARY = "$(realpath /usr/lib/*/libyaml-0.so.2)"
 OUTDATED = "still runs the former program"
@@ -84,6 +85,9 @@ def test_removing_the_package_ends_its_units_and_leaves_postgresql_working(machi
     def sockets(question: str) -> list[str]:
         return machine.run(f"systemctl {question} pgbalancer-server.socket pgbalancer-member.socket", check=False).stdout.split()
 
+    packaged = re.findall(r"/systemd/system/(.*(?<!\.d))$", machine.run("dpkg --listfiles pgbalancer").stdout, re.M)
+    templates = [path for pattern in ("*.service.in", "*.socket.in", "*.d/*.in") for path in (ROOT / "conf").glob(pattern)]
+    assert sorted(packaged) == sorted(str(path.relative_to(ROOT / "conf").with_suffix("")) for path in templates)
     assert (sockets("is-enabled"), sockets("is-active")) == (["enabled", "disabled"], ["active", "inactive"])
     machine.run("pgbalancer init && systemctl start pgbalancer && systemctl enable --now pgbalancer-member.socket")
     machine.install(package)
