@@ -127,7 +127,8 @@ Result<JoinToken> obtain_join_token(const JoinOptions &options) {
     }
     if (!options.token_file.empty()) {
         const auto file = read_edited_file(options.token_file, kMaxTokenFileBytes);
-        return file ? JoinToken::from_text(trimmed(file->text.view()))
+        const std::string_view text = file ? file->text.view() : "";
+        return file ? JoinToken::from_text(trimmed(text.substr(0, text.find_first_of("\r\n"))))
                     : make_error("could not read \"{}\": {}", options.token_file, file.error().message);
     }
     const auto line = prompt_line("Token: ", Echo::off);
