@@ -91,6 +91,9 @@ class StandbyBuilder {
             return begun.error();
         }
         if (!begun->is_null()) {
+            // The leader does not wait for a member that has only just joined, so this one may learn of the copy late.
+            const std::string path = "operations/" + begun->member("operation_id").dump();
+            (void)keep_trying(kJoinStepTime, [&] { return session_.api().get(path); });
             bctl::CommandLine line;
             line.wait = kLongestCopy;
             if (const auto ended = bctl::await_operation(session_, line, *begun); !ended) {
