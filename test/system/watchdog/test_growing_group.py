@@ -34,7 +34,7 @@ class GrowingGroup(Peers):
 
     def new_member(self, number: int) -> PgBalancer:
         member = PgBalancer(self.session, backends=[], start=False, use_watchdog="on", wd_authkey="a key of the tests that is long enough",
-                            rest_api_local_changes="owner")
+                            rest_api_local_changes="owner", cluster_admin_user="postgres")
         member.conf_path.chmod(0o600)
         (member.directory / "pgbalancer_node_id").write_text(f"{number}\n")
         self.balancers[number : number + 1] = [member]
@@ -95,7 +95,8 @@ def test_a_group_grows_replaces_a_member_and_shrinks_without_a_restart(group):
         group.await_voters(0, 1, 2)
         assert [node["status"] for node in group.balancers[1].show("POOL_NODES")] == ["up", "up"]
 
-        group.balancers[2].stop(signal.SIGTERM)
+        group.balancers[2].kill()
+        group.await_voters(0, 1)
         group.control(1, "watchdog", "remove", "2")
         group.control(1, "reset", *group.lines(2, witness=True))
         group.wait_for(lambda: [peer["node_id"] for peer in watchdog(first)["nodes"]] == [0, 1], 20, "member 2 is gone")
