@@ -9,6 +9,7 @@
 #include "ipc/control_channel.h"
 
 #include <chrono>
+#include <cstring>
 #include <optional>
 #include <span>
 #include <string>
@@ -68,6 +69,9 @@ struct CtlRequest {
 Result<CtlRequest> make_ctl_request(RequestKind kind, const bctl::CommandLine &line);
 // Sends a request and waits without a time limit, until the service answers or exits.
 Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request);
+inline std::string message_in(const AnswerBody &answer) {
+    return {answer.message, strnlen(answer.message, sizeof answer.message)};
+}
 // Sends the request to the running service, prints the answer, and returns the exit code.
 int send_ctl_request(const Config &config, const CtlRequest &request);
 

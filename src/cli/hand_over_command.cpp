@@ -34,10 +34,6 @@ bool is_machine_stopping() {
     return shell.start(test, {}) && shell.wait() == 0;
 }
 
-std::string_view message_in(const AnswerBody &answer) {
-    return {answer.message, strnlen(answer.message, sizeof answer.message)};
-}
-
 class HandOver {
   public:
     HandOver(UniqueFd socket, const BackendConfig &server) : channel_(std::move(socket)), server_(server) {}
@@ -54,7 +50,7 @@ class HandOver {
         if (!outcome) {
             return report_error(outcome.error());
         }
-        const std::string_view message = message_in(*outcome);
+        const std::string message = message_in(*outcome);
         if (outcome->code == AnswerCode::done) {
             fmt::print("{}\n", message);
             return 0;
@@ -62,7 +58,7 @@ class HandOver {
         if (message.ends_with(kStartsAsPrimary)) {
             remove_standby_signal();
         }
-        return report_error(Error{std::string(message)});
+        return report_error(Error{message});
     }
 
   private:

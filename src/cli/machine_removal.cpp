@@ -67,17 +67,17 @@ class MachineRemoval {
 };
 
 Status MachineRemoval::check() {
-    if (const Status found = find_parameters(); !found) {
+    if (Status found = find_parameters(); !found) {
         return found;
     }
     const auto machines = survey_machines(api_, config_);
     if (!machines) {
         return make_error("{}; see \"bctl watchdog\"", machines.error().message);
     }
-    if (const Status spared = check_primary(*machines); !spared) {
+    if (Status spared = check_primary(*machines); !spared) {
         return spared;
     }
-    if (const Status kept = check_majority(*machines); !kept) {
+    if (Status kept = check_majority(*machines); !kept) {
         return kept;
     }
     auto connection = MemberConnection::connect_as_member(config_, peer_.id);
@@ -184,10 +184,10 @@ Status MachineRemoval::run() {
             return make_error("could not detach node {}: {}", step.body.node, detached.error().message);
         }
     }
-    if (const Status left = is_reachable_ ? ask_to_leave() : Ok{}; !left) {
+    if (Status left = is_reachable_ ? ask_to_leave() : Ok{}; !left) {
         return left;
     }
-    if (const Status removed = remove_vote(); !removed) {
+    if (Status removed = remove_vote(); !removed) {
         return removed;
     }
     step = {};

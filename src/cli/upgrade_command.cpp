@@ -35,10 +35,6 @@ Result<AnswerBody> ask_about_upgrade(const Config &config, const RequestBody &re
     }
 }
 
-std::string message_in(const AnswerBody &answer) {
-    return {answer.message, strnlen(answer.message, sizeof answer.message)};
-}
-
 // Polls for the outcome, and prints what the upgrade first waits for.
 int follow_upgrade(const Config &config, Result<AnswerBody> answer) {
     RequestBody show{};

@@ -216,11 +216,11 @@ Status install_site_files(const JoinRecord &record, const std::string &config_fi
 
 Status complete_join(const JoinRecord &record, const std::string &config_file) {
     const auto config = config_or_errors(load_config_file(config_file));
-    if (const Status started = config ? prepare_machine() : config.error(); !started) {
+    if (Status started = config ? prepare_machine() : config.error(); !started) {
         return started;
     }
     StandbyBuilder builder(*config, record);
-    if (const Status votes = builder.await_vote(); !votes) {
+    if (Status votes = builder.await_vote(); !votes) {
         return votes;
     }
     fmt::print("{} is member {} of the site.\n", local_host_name(), record.admission.number);
