@@ -145,15 +145,22 @@ void SharedCredentials::on_tick() {
     publish_differences();
 }
 
-// A difference counts when two ticks have seen it, because the members' reports arrive one by one.
+// A difference counts when two ticks have seen it, because the members' reports arrive one by one. Health reports only
+// names that a shared change has set: equal passwords that were set on each member have different verifiers.
 void SharedCredentials::publish_differences() {
     std::string names;
+    bool lacks_change = false;
     for (const CredentialKind kind : kCredentialKinds) {
         for (const std::string &name : differing_credentials(agreed_.of(kind), members())) {
             names += fmt::format("{}{} \"{}\"", names.empty() ? "" : ", ", kind_name(kind), name);
+            lacks_change = lacks_change || agreed_.of(kind).changes.contains(name);
         }
     }
-    if ((std::exchange(differences_, names) != names && !names.empty()) || names == logged_differences_) {
+    if (std::exchange(differences_, names) != names && !names.empty()) {
+        return;
+    }
+    shared_.watchdog().credentials_differ = lacks_change;
+    if (names == logged_differences_) {
         return;
     }
     logged_differences_ = names;
@@ -165,7 +172,6 @@ void SharedCredentials::publish_differences() {
                "remove it with \"bctl user remove\" or \"bctl apikey revoke\"",
                names);
     }
-    shared_.watchdog().credentials_differ = !names.empty();
 }
 
 // ---- Changes that are requested here ----

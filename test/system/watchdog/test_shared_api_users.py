@@ -72,14 +72,14 @@ class Group(Peers):
     def uses(self, key: str, *numbers: int) -> list[int]:
         return [self.rest(number, bearer(key)).get("/api/v1/nodes").status for number in numbers or range(3)]
 
-    def await_difference(self, names: str) -> None:
-        """Every member's health check and log report these names, or no difference."""
+    def await_difference(self, names: str, degrades: bool = False) -> None:
+        """Every member's log reports these names, or no difference."""
 
         def reported() -> bool:
             for number, balancer in enumerate(self.balancers):
                 logged = re.findall(r"differ between the pgbalancers: (.*?);|have the same API users", log_since_start(balancer))
                 assert (logged or [""])[-1] == names
-                assert ("API users or keys differ" in self.rest(number).get("/api/v1/health").json["reason"]) == bool(names)
+                assert ("API users or keys differ" in self.rest(number).get("/api/v1/health").json["reason"]) == degrades
             return True
 
         self.wait_for(reported, 15, f"the difference is {names!r}")
@@ -184,7 +184,7 @@ def test_a_restored_member_catches_up_and_an_edit_by_hand_stays(group):
     group.write(2, users=f"admin:admin:{verifier('by hand')}\n")
     for number in range(3):
         group.bctl(number, "reload")
-    group.await_difference('user "admin", key "new"')
+    group.await_difference('user "admin", key "new"', degrades=True)
     assert group.uses(key) == [401, 401, 200] and group.uses("pgb_old") == [401] * 3
     assert group.logins("second") == [200, 200, 401] and group.logins("by hand", 2) == [200]
 
@@ -201,7 +201,7 @@ def test_the_answer_names_the_members_that_lack_the_change(group):
         warning = group.bctl(leader, "apikey", "revoke", "leaked").err
     assert f"pgbalancer {faulty}: could not write" in warning and f"pgbalancer {hung}: it has not confirmed" in warning
     assert group.uses("pgb_leaked", leader, faulty) == [401, 200]
-    group.await_difference('key "leaked"')
+    group.await_difference('key "leaked"', degrades=True)
     obstacle.rmdir()
     group.await_difference("")
     assert group.uses("pgb_leaked") == [401] * 3
