@@ -4,6 +4,8 @@
 // The leader decides whether that is possible (Operations::hand_over()). If it is not, the server stays the primary,
 // and systemd stops it as usual. Every wait has a limit, because the machine's shutdown waits for this command.
 #include "cli/commands.h"
+#include "cli/services/member_request.h"
+#include "cli/services/server_service.h"
 #include "common/clock.h"
 #include "ipc/operation_hints.h"
 #include "main/process/subprocess.h"
@@ -55,7 +57,7 @@ class HandOver {
             fmt::print("{}\n", message);
             return 0;
         }
-        if (message.ends_with(kStartsAsPrimary)) {
+        if (message.ends_with(kStartsAsPrimary) && has_server_consent()) {
             remove_standby_signal();
         }
         return report_error(Error{message});
@@ -133,11 +135,8 @@ int run_hand_over(const CommandLine &line) {
     if (!config) {
         return kExitFailed;
     }
-    const auto own = std::ranges::find_if(config->backends, [&](const BackendConfig &server) {
-        return config->use_watchdog && !server.removed && server.member >= 0 &&
-               server.member == config->pgbalancer_node_id;
-    });
-    if (own == config->backends.end()) {
+    const BackendConfig *own = config->use_watchdog ? node_of_member(*config, config->pgbalancer_node_id) : nullptr;
+    if (own == nullptr) {
         return hand_over_nothing("no backend_memberN names this pgbalancer");
     }
     auto socket = connect_control_socket(config->work_dir);

@@ -22,7 +22,9 @@ Result<int> ask_member(MemberConnection &connection, std::string_view request, c
 }
 
 const BackendConfig *node_of_member(const Config &config, int member) {
-    const auto found = std::ranges::find(config.backends, member, &BackendConfig::member);
+    const auto found = std::ranges::find_if(config.backends, [member](const BackendConfig &node) {
+        return !node.removed && member >= 0 && node.member == member;
+    });
     return found == config.backends.end() ? nullptr : &*found;
 }
 

@@ -206,8 +206,7 @@ class ServerConnection {
         if (!may_request_actions()) {
             return refusal();
         }
-        const char *consent = getenv("PGBALANCER_SERVER_CONSENT"); // see pgbalancer-server@.service
-        if (caller_ != 0 && consent != nullptr && access(consent, F_OK) != 0) {
+        if (caller_ != 0 && !has_server_consent()) {
             return make_error("{} may not act on this machine's servers; to allow that, run \"systemctl enable --now "
                               "pgbalancer-member.socket\" there",
                               account_);
@@ -254,6 +253,11 @@ class ServerConnection {
 };
 
 } // namespace
+
+bool has_server_consent() {
+    const char *consent = getenv("PGBALANCER_SERVER_CONSENT");
+    return consent == nullptr || access(consent, F_OK) == 0;
+}
 
 void serve_server_connection(int socket, const std::string &service_account) {
     ServerConnection connection(socket, service_account);

@@ -17,6 +17,9 @@
 
 namespace pgbalancer {
 
+// Returns true if root lets pgbalancer's account act on this machine's servers. The systemd units name a file for that.
+bool has_server_consent();
+
 // Serves the connection `socket`, and blocks until the action has ended. Kills the action if the caller goes away.
 // May change this process's account and environment.
 void serve_server_connection(int socket, const std::string &service_account);
