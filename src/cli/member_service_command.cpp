@@ -170,7 +170,7 @@ void print_member_line(std::string_view line) {
 
 } // namespace
 
-// Anybody on the network can start this command. So it logs nothing before the caller has proved itself, and its exit
+// Any connection to the port starts this command. So it logs nothing before the caller has proved itself, and its exit
 // code is 0 whatever the caller does.
 int run_member_service(const CommandLine &line) {
     UniqueFd socket = take_standard_input_socket();

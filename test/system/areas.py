@@ -12,7 +12,7 @@ AREAS = sorted({path.parent.name for path in Path(__file__).parent.glob("*/test_
 # What `make check` runs. Together these tests may take about a minute on two cores.
 QUICK = """
     pgbouncer_ini::includes* console_protocol::the_columns* console_protocol::drivers*
-    peers::all_start* peers::a_node_is_detached* watchdog::another_machine*
+    peers::all_start* peers::a_node_is_detached* watchdog::another_machine* member_service::strangers*
     failover::a_standby_takes_the_place*crash* failover::with_synchronous* switchover::they_change_places* recovery::the_old_primary*
     server_restarts::*cleanly*alone* nodes::a_detached* nodes::decisions*
     routing_table routing_told_to_clients table_freshness_seeded::*[[]0] local_settings::*[[]0]
