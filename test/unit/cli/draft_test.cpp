@@ -107,11 +107,21 @@ TEST(standbys_are_looked_for_where_they_may_be) {
 }
 
 TEST(the_role_script_creates_only_the_needed_roles) {
-    const std::string all = role_script(
-        {.user = "u", .user_verifier = "SCRAM-1", .admin = "a", .admin_verifier = "SCRAM-2", .uses_auth_query = true});
+    const std::string all = role_script({.user = "u",
+                                         .user_verifier = "SCRAM-1",
+                                         .admin = "a",
+                                         .admin_verifier = "SCRAM-2",
+                                         .replicator = {},
+                                         .replicator_verifier = {},
+                                         .uses_auth_query = true});
     assert_true(has(all, "ALTER ROLE \"u\" LOGIN PASSWORD 'SCRAM-1'") && has(all, "ALTER ROLE \"a\" LOGIN SUPERUSER") &&
                 has(all, "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO \"u\""));
-    const std::string least = role_script({.user = "u", .user_verifier = "SCRAM-1", .admin = {}, .admin_verifier = {}});
+    const std::string least = role_script({.user = "u",
+                                           .user_verifier = "SCRAM-1",
+                                           .admin = {},
+                                           .admin_verifier = {},
+                                           .replicator = {},
+                                           .replicator_verifier = {}});
     assert_false(has(least, "SUPERUSER") || has(least, "FUNCTION"));
     assert_string_equal(sql_identifier("a\"b").c_str(), "\"a\"\"b\"");
 }

@@ -19,6 +19,7 @@ using namespace std::chrono_literals;
 struct StubOperations final : Operations {
     bool moving = false;
     StartResult promote(int, Consent) override { return {}; }
+    StartResult hand_over(int) override { return {}; }
     StartResult recover(int, Consent) override { return {}; }
     StartResult restart(const Restart &) override { return {}; }
     StartResult cancel(uint64_t, bool) override { return {}; }
