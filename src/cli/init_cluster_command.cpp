@@ -13,7 +13,7 @@
 #include "cli/site/machine_setup.h"
 #include "cli/site/primary_settings.h"
 #include "cli/site/site_config.h"
-#include "common/clock.h"
+#include "cli/site/site_survey.h"
 #include "common/files.h"
 #include "common/json.h"
 #include "common/network.h"
@@ -25,8 +25,6 @@
 #include <algorithm>
 #include <cstdio>
 #include <fmt/format.h>
-#include <functional>
-#include <thread>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -40,21 +38,6 @@ constexpr auto kFirstMachinePatience = 90s;
 void print_step(const char *title, const std::string &text) {
     fmt::print("{:<10} {}\n", title, text);
     fflush(stdout);
-}
-
-// Repeats `attempt` until it succeeds. Returns its last error if that takes too long.
-Status await_success(const std::function<Status()> &attempt) {
-    const auto deadline = monotonic_now() + kFirstMachinePatience;
-    for (;; std::this_thread::sleep_for(200ms)) {
-        if (Status done = attempt(); done || monotonic_now() >= deadline) {
-            return done;
-        }
-    }
-}
-
-Status run_for_effect(const std::vector<std::string> &words, const ProgramEnvironment &environment = {}) {
-    const auto output = program_output(words, environment);
-    return output ? Status(Ok{}) : output.error();
 }
 
 // `wanted` is the value of --cluster-name. Without it, stopped clusters count only if none runs.
@@ -82,6 +65,9 @@ Result<DebianCluster> choose_first_cluster(std::vector<DebianCluster> clusters, 
     if (cluster.is_standby) {
         return make_error("{} is a standby: run this command on the primary's machine, and \"pgbalancer join\" here",
                           cluster.label());
+    }
+    if (Status usable = check_cluster_name(cluster.name); !usable) {
+        return usable.error();
     }
     if (!cluster.is_running) {
         return make_error("{} is not running: systemctl start {}", cluster.label(), cluster.unit());
@@ -141,7 +127,7 @@ class FirstMachine {
               &FirstMachine::restart_server, &FirstMachine::admit_this_machine, &FirstMachine::write_configuration}) {
             if (const Status done = (this->*step)(); !done) {
                 if (has_stopped_pgbalancer_) {
-                    succeeded(run_for_effect({"systemctl", "start", "pgbalancer.service"}));
+                    succeeded(status_of_program(program_output({"systemctl", "start", "pgbalancer.service"})));
                 }
                 return make_error("{}\nCorrect this, and run the command again.", done.error().message);
             }
@@ -165,6 +151,9 @@ class FirstMachine {
         const auto chosen = clusters ? choose_first_cluster(*clusters, options_.cluster_name) : clusters.error();
         if (!chosen) {
             return chosen.error();
+        }
+        if (Status known = check_server_service_knows(chosen->data_directory); !known) {
+            return known;
         }
         if (!options_.address.empty()) {
             wishes_.address = PeerAddress::from_text(options_.address)->text();
@@ -281,15 +270,9 @@ class FirstMachine {
                    wishes_.machine.name, wishes_.machine.host, cluster().label(),
                    fmt::join(changes_to_server(), "\n  - "), fmt::join(changes_to_machine(), "\n  - "));
         fflush(stdout);
-        const bool can_ask = isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0;
-        if (!options_.yes && can_ask && !confirm("")) {
-            return Error{"canceled"};
-        }
-        if (!options_.yes && !can_ask && needs_restart()) {
-            return Error{"PostgreSQL must be restarted: to allow that, add --yes or run this command at a terminal"};
-        }
+        Status agreed = ask_for_consent(options_.yes, needs_restart() ? "restart PostgreSQL" : "");
         fmt::print("\n");
-        return Ok{};
+        return agreed;
     }
 
     Status create_roles() {
@@ -311,30 +294,33 @@ class FirstMachine {
         return written;
     }
 
-    // It would take the restart for a failure, and it cannot turn the watchdog on while it runs.
+    // A running pgbalancer would take the restart for a failure, and cannot turn the watchdog on.
     Status stop_former_pgbalancer() {
         if (!is_running(former_.config)) {
             return Ok{};
         }
         has_stopped_pgbalancer_ = true;
-        const Status stopped = run_for_effect({"systemctl", "stop", "pgbalancer.service"});
-        return stopped && is_running(former_.config) ? run_for_effect({"/proc/self/exe", "stop", "-m", "fast"})
-                                                     : stopped;
+        const Status stopped = status_of_program(program_output({"systemctl", "stop", "pgbalancer.service"}));
+        return stopped && is_running(former_.config)
+                   ? status_of_program(program_output({"/proc/self/exe", "stop", "-m", "fast"}))
+                   : stopped;
     }
 
     Status restart_server() {
         if (!needs_restart()) {
             return Ok{};
         }
-        Status done = is_in_unit_ ? Ok{}
-                                  : run_for_effect({"pg_ctlcluster", "--skip-systemctl-redirect", cluster().version,
-                                                    cluster().name, "stop"});
-        done = done ? run_for_effect({"systemctl", "restart", cluster().unit()}) : done;
+        if (Status stopped = is_in_unit_ ? Ok{} : control_cluster(cluster(), "stop"); !stopped) {
+            return stopped;
+        }
+        Status done = status_of_program(program_output({"systemctl", "restart", cluster().unit()}));
+        if (!done && (control_cluster(cluster(), "status") || control_cluster(cluster(), "start"))) {
+            return make_error("PostgreSQL runs, but a site needs its systemd unit: {}", done.error().message);
+        }
         if (done) {
-            done = await_success([this] {
-                const auto again = inspect_own_cluster(cluster(), Config());
-                return again ? Status(Ok{}) : again.error();
-            });
+            const auto again =
+                keep_trying(kFirstMachinePatience, [this] { return inspect_own_cluster(cluster(), Config()); });
+            done = again ? done : again.error();
         }
         if (!done) {
             return make_error("PostgreSQL has not started again; see its log in /var/log/postgresql: {}",
@@ -353,8 +339,8 @@ class FirstMachine {
             {.node = &*node,
              .system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(server_.members.front().cluster))});
         environment.emplace_back("PGBALANCER_MEMBER_HOSTS", wishes_.machine.host);
-        Status done = run_for_effect({"systemctl", "start", "pgbalancer-server.socket"});
-        return done ? run_for_effect({server_program_path(), "admit"}, environment) : done;
+        Status done = status_of_program(program_output({"systemctl", "start", "pgbalancer-server.socket"}));
+        return done ? status_of_program(program_output({server_program_path(), "admit"}, environment)) : done;
     }
 
     Status write_configuration() {
@@ -429,16 +415,29 @@ Status check_takes_writes() {
     return Error{"no server takes writes"};
 }
 
+// The server may take writes although no client can log in. Until a machine joins, this member's server is the primary.
+Status check_first_logins(const Config &config) {
+    const BackendConfig *node = node_of_member(config, config.pgbalancer_node_id);
+    const auto owner = find_service_owner(config.work_dir);
+    if (config.peers.size() > 1 || node == nullptr || !owner) {
+        return Ok{};
+    }
+    const ScopedAccount as_service(owner->user, owner->group);
+    return check_all_logins(config, {node->hostname, node->port});
+}
+
 Status start_member(const Config &config) {
     if (const Status started = prepare_machine(); !started) {
         return make_error("{}\nSee \"journalctl -u pgbalancer\", and run the command again.", started.error().message);
     }
-    const Status ready = await_success([&] {
+    Status ready = keep_trying(kFirstMachinePatience, [&] {
         const bool awaits_address = config.peers.size() == 1 && !config.delegate_ip.empty();
-        return awaits_address && !is_own_address(config.delegate_ip) ? Error{"it has not taken the virtual address"}
-               : config.enable_rest_api && !config.is_witness()      ? check_takes_writes()
-                                                                     : Status(Ok{});
+        return awaits_address && !is_own_address(config.delegate_ip)
+                   ? Error{"the virtual address is not on this machine"}
+               : config.enable_rest_api && !config.is_witness() ? check_takes_writes()
+                                                                : Status(Ok{});
     });
+    ready = ready ? check_first_logins(config) : ready;
     return ready ? ready
                  : make_error("pgbalancer is set up, but not ready: {}\nSee \"bctl why\" and \"journalctl -u "
                               "pgbalancer\", and run the command again.",
@@ -510,7 +509,53 @@ Status make_first_machine(const InitOptions &options, const std::string &config_
     return print_invitation(*config);
 }
 
+// Without a connection string, this machine must have the primary.
+Result<InspectedCluster> inspect_site_primary(const InitOptions &options, const Config &site) {
+    if (!options.conninfo.empty()) {
+        InitLogin login(options.conninfo, prompt_password);
+        const Status valid = login.check();
+        return valid ? inspect_cluster(login, site) : valid.error();
+    }
+    const BackendConfig *node = node_of_member(site, site.pgbalancer_node_id);
+    const auto clusters = list_debian_clusters();
+    for (const DebianCluster &cluster : clusters ? *clusters : std::vector<DebianCluster>()) {
+        if (node != nullptr && cluster.port == node->port && cluster.is_running && !cluster.is_standby) {
+            return inspect_own_cluster(cluster, Config());
+        }
+    }
+    return Error{"to set the passwords of the configuration, run this command on the primary's machine"};
+}
+
+Status set_site_passwords(const InitOptions &options, const Config &site) {
+    const auto accepts_logins = [&](const BackendConfig &node) {
+        return static_cast<bool>(check_all_logins(site, {node.hostname, node.port}));
+    };
+    if (options.print_sql || std::ranges::any_of(site.backends, accepts_logins)) {
+        return Error{
+            "this machine is a member of a site, so there is nothing to set up; \"pgbalancer token\" shows how "
+            "to add a machine"};
+    }
+    const auto cluster = inspect_site_primary(options, site);
+    if (!cluster) {
+        return cluster.error();
+    }
+    const RequiredRoles roles = required_roles(site, {.user = own_role_in(site, options.role)});
+    if (Status set = create_or_alter_roles(cluster->primary, roles, Passwords::from_configuration); !set) {
+        return make_error("could not set the passwords: {}", set.error().message);
+    }
+    wait_for_standbys(cluster->primary);
+    print_step("Roles", "they have the passwords of " + site.source_path);
+    print_step("Next", "give the other machines the same file, and run \"bctl reload\" there");
+    return is_running(site) ? status_of_program(program_output({"/proc/self/exe", "-f", site.source_path, "reload"}))
+                            : Ok{};
+}
+
 } // namespace
+
+int run_init_in_site(const InitOptions &options, const Config &site) {
+    const Status done = set_site_passwords(options, site);
+    return done ? 0 : report_error(done.error());
+}
 
 int run_init_cluster(const InitOptions &options, const std::string &config_file) {
     const Status done = make_first_machine(options, config_file);

@@ -288,11 +288,6 @@ void InitCommand::print_report() const {
 }
 
 Status InitCommand::read_installation() {
-    if (load_site_config(config_file_)) {
-        return Error{
-            "this machine is a member of a site, so there is nothing to set up; \"pgbalancer token\" shows how "
-            "to add a machine"};
-    }
     auto present = read_existing_config(config_file_);
     if (!present) {
         return present.error();
@@ -572,7 +567,7 @@ Status InitCommand::confirm_failover() const {
 
 Status InitCommand::create_roles() {
     const ServerAddress &primary = cluster_.members.front().address;
-    if (accepts_all_logins(config_, primary)) {
+    if (check_all_logins(config_, primary)) {
         return Ok{};
     }
     const RequiredRoles needs = required_roles(config_, own_);
@@ -920,6 +915,9 @@ int run_init(const CommandLine &line) {
     }
     if (options->cluster) {
         return run_init_cluster(*options, line.config_file);
+    }
+    if (const auto site = load_site_config(line.config_file)) {
+        return run_init_in_site(*options, *site);
     }
     InitCommand init(*options, line.config_file); // the file need not exist
     const Status done = init.run();

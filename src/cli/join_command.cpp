@@ -1,6 +1,7 @@
 // join_command.cpp: `pgbalancer join`, which adds this machine to a site. site/README.md describes the steps.
 #include "cli/commands.h"
 #include "cli/services/member_connection.h"
+#include "cli/services/member_request.h"
 #include "cli/setup/config_files.h"
 #include "cli/site/join_steps.h"
 #include "cli/site/joining_server.h"
@@ -78,7 +79,7 @@ Status check_join_options(const JoinOptions &options) {
         return Error{"--cluster-name, --port and --data-directory cannot be used with --no-server or --witness"};
     }
     if (!choices.cluster_name.empty() && !is_plain_file_name(choices.cluster_name)) {
-        return Error{"--cluster-name may contain only letters, digits, dots, dashes and underscores"};
+        return Error{"--cluster-name may contain only letters, digits, dots and underscores"};
     }
     const std::string &directory = choices.data_directory;
     if (!directory.empty() && (!directory.starts_with('/') || has_control_character(directory))) {
@@ -151,8 +152,10 @@ class JoinCommand {
             return admitted;
         }
         if (const Status done = record_.is_admitted ? finish() : Ok{}; !done) {
-            return make_error("{}\nRun \"pgbalancer join {}\" to continue; that needs no token.", done.error().message,
-                              record_.site_host);
+            return make_error(
+                "{}\nRun \"pgbalancer join {}\" to continue; that needs no token. If the machine has been removed "
+                "from the site, add a new token. The unfinished join is recorded in \"{}\".",
+                done.error().message, record_.site_host, record_path_);
         }
         const auto summary = site_summary(config_file_);
         if (summary) {
@@ -169,12 +172,48 @@ class JoinCommand {
             return make_error("could not use \"{}\": {}", record_path_, record.error().message);
         }
         record_ = std::move(*record);
+        if (record_.is_admitted && (is_undone_here() || is_forgotten_by_site())) {
+            fmt::print("The interrupted join to {} no longer applies, so this is a new one.\n", record_.site_host);
+            record_ = {};
+            return delete_record();
+        }
         if (record_.is_admitted && record_.site_host != options_.site_host) {
             return make_error(
                 "a join to {0} is unfinished: continue it with \"pgbalancer join {0}\", or delete \"{1}\"",
                 record_.site_host, record_path_);
         }
         return Ok{};
+    }
+
+    // By a purge of the package, or by `pgbalancer remove`. Until the files are written, an older marker may exist.
+    bool is_undone_here() const {
+        if (!record_.is_prepared) {
+            return false;
+        }
+        if (access(config_file_.c_str(), F_OK) != 0) {
+            return true;
+        }
+        const ConfigLoad load = load_config_file(config_file_);
+        const std::optional<Config> &config = load.config ? load.config : load.partial_config;
+        return config && is_removed_machine(*config);
+    }
+
+    // Only a valid token can tell. Without one, the join goes on.
+    bool is_forgotten_by_site() {
+        if (options_.token.empty() && options_.token_file.empty()) {
+            return false;
+        }
+        const auto request = prepare_request();
+        const auto site = request ? describe_site(*request) : request.error();
+        if (!site || site->identity != record_.identity) {
+            return site && record_.site_host == options_.site_host;
+        }
+        const ListedMachine *own = listed_with_number(site->machines, record_.admission.number);
+        return own == nullptr || !(own->is_at_caller || own->name == request->name);
+    }
+
+    Status delete_record() const {
+        return unlink(record_path_.c_str()) == 0 ? Status(Ok{}) : system_error("could not delete", record_path_);
     }
 
     Status save_record() const {
@@ -185,7 +224,8 @@ class JoinCommand {
 
     // Each request has a connection of its own, because the user may think for long in between.
     Result<std::string> ask_site(const JoinRequest &request) {
-        auto connection = MemberConnection::connect_with_token(options_.member.host, options_.member.port, token_);
+        auto connection = MemberConnection::connect_with_token(options_.member.host, options_.member.port,
+                                                               token_.value_or(JoinToken()));
         const Status sent = connection ? connection->send(join_message(request)) : connection.error();
         if (!sent) {
             return sent.error();
@@ -194,28 +234,36 @@ class JoinCommand {
         return connection->receive(kJoinAnswerTimeout);
     }
 
-    // Returns without an admission if this machine is a member already.
-    Status enter_site() {
-        const auto token = obtain_join_token(options_);
+    Result<JoinRequest> prepare_request() {
+        const auto token = token_ ? Result<JoinToken>(*token_) : obtain_join_token(options_);
         const auto machine = token ? find_this_machine(options_.own_host, options_.member.host) : token.error();
         if (!machine) {
             return machine.error();
         }
         token_ = *token;
-        JoinRequest request{.name = machine->name, .host = machine->host, .host_is_chosen = !options_.own_host.empty()};
+        return JoinRequest{.name = machine->name, .host = machine->host, .host_is_chosen = !options_.own_host.empty()};
+    }
+
+    Result<SiteDescription> describe_site(const JoinRequest &request) {
         const auto answer = ask_site(request);
-        const auto site = answer ? read_site_description(*answer) : answer.error();
+        return answer ? read_site_description(*answer) : answer.error();
+    }
+
+    // Returns without an admission if this machine is a member already.
+    Status enter_site() {
+        const auto request = prepare_request();
+        const auto site = request ? describe_site(*request) : request.error();
         const auto is_member = site ? is_running_member(*site) : site.error();
         if (!is_member) {
             return is_member.error();
         }
         if (*is_member) {
-            fmt::print("{} is a member of this site already.\n", machine->name);
+            fmt::print("{} is a member of this site already.\n", request->name);
             return Ok{};
         }
-        const auto decision = decide(*site, machine->name);
-        const Status agreed = decision ? announce(*site, *decision, machine->name) : decision.error();
-        return agreed ? request_admission(request) : agreed;
+        const auto decision = decide(*site, request->name);
+        const Status agreed = decision ? announce(*site, *decision, request->name) : decision.error();
+        return agreed ? request_admission(*request) : agreed;
     }
 
     // Fails if the machine has a configuration that is not this site's.
@@ -276,12 +324,8 @@ class JoinCommand {
         for (const std::string &warning : decision.warnings) {
             fmt::print(stderr, "warning: {}\n", warning);
         }
-        const bool has_terminal = isatty(STDIN_FILENO) != 0;
-        if (!options_.yes && (has_terminal ? !confirm("") : needs_consent)) {
-            return Error{has_terminal ? "nothing was changed"
-                                      : "to replace the lost machine, add --yes; nothing was changed"};
-        }
-        return save_record();
+        const Status agreed = ask_for_consent(options_.yes, needs_consent ? "replace the lost machine" : "");
+        return agreed ? save_record() : make_error("{}; nothing was changed", agreed.error().message);
     }
 
     Status request_admission(JoinRequest request) {
@@ -309,13 +353,13 @@ class JoinCommand {
             }
         }
         const Status done = complete_join(record_, config_file_);
-        return !done || unlink(record_path_.c_str()) == 0 ? done : system_error("could not delete", record_path_);
+        return done ? delete_record() : done;
     }
 
     const JoinOptions &options_;
     const std::string &config_file_;
     const std::string record_path_;
-    JoinToken token_;
+    std::optional<JoinToken> token_; // --token-file may be a pipe, so it is read once
     std::string own_address_;
     JoinRecord record_;
 };

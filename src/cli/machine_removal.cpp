@@ -2,11 +2,12 @@
 
 #include "bctl/session.h"
 #include "cli/commands.h"
+#include "cli/setup/config_files.h"
+#include "cli/site/join_policy.h"
 #include "cli/site/site_survey.h"
 #include "common/files.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
-#include "config/described_changes.h"
 #include "failover/commands.h"
 
 #include <algorithm>
@@ -29,11 +30,6 @@ std::string name_of_member(const Config &config, const PeerConfig &peer) {
     return node != nullptr ? node->application_name : short_host_of(peer);
 }
 
-ListedMachine machine_numbered(const std::vector<ListedMachine> &machines, int number) {
-    const auto found = std::ranges::find(machines, number, &ListedMachine::number);
-    return found == machines.end() ? ListedMachine() : *found;
-}
-
 class MachineRemoval {
   public:
     MachineRemoval(const ConfigLoad &load, const PeerConfig &peer, const LinePrinter &print)
@@ -52,7 +48,10 @@ class MachineRemoval {
     Status ask_to_leave();
     Status remove_vote();
     void print_outcome() const;
-    Status request(const CtlRequest &request) const;
+    bool is_listed_with(const std::vector<ListedMachine> &machines, bool ListedMachine::*property) const {
+        const ListedMachine *listed = listed_with_number(machines, peer_.id);
+        return listed != nullptr && listed->*property;
+    }
     std::string unset_lines() const { return fmt::format("{}\n", fmt::join(parameters_, "\n")); }
 
     const Config &config_;
@@ -82,7 +81,7 @@ Status MachineRemoval::check() {
     }
     auto connection = MemberConnection::connect_as_member(config_, peer_.id);
     is_reachable_ = connection && connection->send(PeerMessageWriter(kPingRequestKind).take());
-    if (!is_reachable_ && machine_numbered(*machines, peer_.id).is_alive) {
+    if (!is_reachable_ && is_listed_with(*machines, &ListedMachine::is_alive)) {
         return make_error("{} is running, but cannot be asked to stop: {}. Run \"systemctl disable --now pgbalancer\" "
                           "there, and try again",
                           name_, connection ? "the connection was closed" : connection.error().message);
@@ -108,9 +107,8 @@ Status MachineRemoval::find_parameters() {
     }
     const std::string overrides = merge_overrides(load_.layers.text_of(Layer::override), unset_lines());
     const ConfigLoad next = load_config_file(config_.source_path, &overrides);
-    const auto error = std::ranges::find(next.problems, ConfigSeverity::error, &ConfigProblem::severity);
-    if (error != next.problems.end()) {
-        return make_error("without {}, the configuration would be invalid: {}", name_, to_string(*error));
+    if (!next.config) {
+        return make_error("without {}, the configuration would be invalid: {}", name_, errors_in(next));
     }
     if (std::ranges::count(next.config->peers, peer_.id, &PeerConfig::id) > 0) {
         return make_error("hostname{} is also set in \"{}\"; delete it there on every machine", peer_.id,
@@ -128,7 +126,7 @@ Status MachineRemoval::check_majority(const std::vector<ListedMachine> &machines
         }
     }
     const size_t remaining = config_.peers.size() - 1;
-    if (machine_numbered(machines, peer_.id).is_alive && remaining - missing.size() <= remaining / 2) {
+    if (is_listed_with(machines, &ListedMachine::is_alive) && remaining - missing.size() <= remaining / 2) {
         return make_error("without {}, only {} of {} members would run, which is no majority. First start or remove {}",
                           name_, remaining - missing.size(), remaining, fmt::join(missing, " and "));
     }
@@ -173,15 +171,15 @@ void MachineRemoval::print_plan() const {
 }
 
 Status MachineRemoval::run() {
-    CtlRequest step{};
     // Nothing promotes a detached node, and the request fails if the node has become the primary meanwhile.
     if (node_ != nullptr) {
-        step.body.kind = RequestKind::detach;
-        step.body.node = to_integer(node_->id);
-        step.body.seconds = kRemovalDrainSeconds;
-        step.body.wait_until_detached = true;
-        if (const Status detached = request(step); !detached) {
-            return make_error("could not detach node {}: {}", step.body.node, detached.error().message);
+        RequestBody detach{};
+        detach.kind = RequestKind::detach;
+        detach.node = to_integer(node_->id);
+        detach.seconds = kRemovalDrainSeconds;
+        detach.wait_until_detached = true;
+        if (const Status detached = request_of_site(config_, detach); !detached) {
+            return make_error("could not detach node {}: {}", detach.node, detached.error().message);
         }
     }
     if (Status left = is_reachable_ ? ask_to_leave() : Ok{}; !left) {
@@ -190,11 +188,8 @@ Status MachineRemoval::run() {
     if (Status removed = remove_vote(); !removed) {
         return removed;
     }
-    step = {};
-    step.body.kind = RequestKind::configure;
-    step.text = described_changes(unset_lines(), load_.layers.text_of(Layer::override),
-                                  fmt::format("{} is removed from the site as member {}", name_, peer_.id));
-    if (const Status unset = request(step); !unset) {
+    const std::string event = fmt::format("{} is removed from the site as member {}", name_, peer_.id);
+    if (const Status unset = change_site_overrides(load_, unset_lines(), event); !unset) {
         return make_error("could not change the parameters: {}", unset.error().message);
     }
     print_outcome();
@@ -216,20 +211,18 @@ Status MachineRemoval::ask_to_leave() {
 // The request fails while the members elect a new leader, or have not noticed the stop. A new leader does not know of
 // an earlier request, so the request is repeated until the vote is gone.
 Status MachineRemoval::remove_vote() {
-    CtlRequest removal{};
-    removal.body.kind = RequestKind::remove_peer;
-    removal.body.node = peer_.id;
-    for (bctl::PollTimer timer(kRemovalAgreeTime);;) {
-        const Status accepted = request(removal);
+    RequestBody removal{};
+    removal.kind = RequestKind::remove_peer;
+    removal.node = peer_.id;
+    return keep_trying(kRemovalAgreeTime, [&]() -> Status {
+        const Status accepted = request_of_site(config_, removal);
         const auto machines = survey_machines(api_, config_);
-        if (accepted && machines && !machine_numbered(*machines, peer_.id).votes) {
+        if (accepted && machines && !is_listed_with(*machines, &ListedMachine::votes)) {
             return Ok{};
         }
-        if (!timer.sleep()) {
-            return make_error("could not remove member {} from the watchdog: {}", peer_.id,
-                              accepted ? "the members have not agreed in time" : accepted.error().message);
-        }
-    }
+        return make_error("could not remove member {} from the watchdog: {}", peer_.id,
+                          accepted ? "the members have not agreed in time" : accepted.error().message);
+    });
 }
 
 void MachineRemoval::print_outcome() const {
@@ -242,21 +235,6 @@ void MachineRemoval::print_outcome() const {
     print_(fmt::format("{} still has {}wd_authkey and the passwords of the site. To change them, see \"Removing a "
                        "machine\" in CLUSTER.md.",
                        name_, node_ != nullptr ? "its copy of the data, " : ""));
-}
-
-Status MachineRemoval::request(const CtlRequest &request) const {
-    auto connected = connect_control_socket(config_.work_dir);
-    if (!connected) {
-        return connected.error();
-    }
-    ControlChannel channel(std::move(*connected));
-    const auto message = send_and_receive(channel, request);
-    const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
-    if (!answer) {
-        return message ? Error{"could not understand pgbalancer's answer"} : message.error();
-    }
-    const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
-    return accepted ? Status(Ok{}) : Error{answer->message};
 }
 
 Status stop_own_standby(const Config &config, const BackendConfig &node, const LinePrinter &print) {

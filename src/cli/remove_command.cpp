@@ -2,8 +2,8 @@
 // member.
 #include "cli/commands.h"
 #include "cli/machine_removal.h"
+#include "cli/site/machine_setup.h"
 #include "common/options.h"
-#include "common/password_prompt.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
 
@@ -106,8 +106,8 @@ int run_remove(const CommandLine &line) {
     if (const int exit_code = remove_member(*config, *member, true); exit_code != 0 || options->dry_run) {
         return exit_code;
     }
-    if (!options->yes && isatty(STDIN_FILENO) != 0 && !confirm("")) {
-        return report_error(Error{"nothing was changed"});
+    if (const Status agreed = ask_for_consent(options->yes); !agreed) {
+        return report_error(make_error("{}; nothing was changed", agreed.error().message));
     }
     return remove_member(*config, *member, false);
 }

@@ -369,6 +369,18 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
     return is_writable_directory(directory);
 }
 
+std::optional<ScopedAccount> account_for_file(const std::string &file, const ServiceOwner &owner) {
+    const auto owns_directory = [&] {
+        const ScopedAccount borrowed(owner.user, owner.group); // it has no power over a directory that it cannot reach
+        struct stat status {};
+        return stat(std::filesystem::path(file).parent_path().c_str(), &status) == 0 && status.st_uid == owner.user;
+    };
+    if (!owns_directory()) {
+        return std::nullopt;
+    }
+    return std::optional<ScopedAccount>(std::in_place, owner.user, owner.group);
+}
+
 ConfigSection draft_sockets(const ExistingConfig &existing, const ServiceOwner &owner) {
     ConfigSection part{.comment = "The last directory is where psql looks for sockets on this machine."};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
@@ -411,6 +423,7 @@ Status create_service_directory(const std::string &path, const ServiceOwner &own
 
 // Restricts an existing file that all users may access, because the file may now contain passwords.
 Status write_for_service(const std::string &name, std::string_view text, const ServiceOwner &owner, FileAccess right) {
+    const auto account = right == FileAccess::write ? account_for_file(name, owner) : std::optional<ScopedAccount>();
     std::error_code error;
     const std::string path = std::filesystem::weakly_canonical(name, error); // resolve a symbolic link, so it is kept
     struct stat before {};

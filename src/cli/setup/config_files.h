@@ -9,6 +9,7 @@
 #include "common/result.h"
 #include "config/config_loader.h"
 
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -112,6 +113,9 @@ Result<ServiceOwner> find_service_owner(const std::string &work_dir);
 // Whether the service account may create files in the directory.
 bool may_write(const ServiceOwner &owner, const std::string &directory);
 
+// Lets root act as the service account if that account owns the file's directory, where it can put a link to any file.
+std::optional<ScopedAccount> account_for_file(const std::string &file, const ServiceOwner &owner);
+
 // Drafts the settings that put pgbalancer's state and PID file next to its configuration file.
 ConfigSection draft_state_paths();
 // Adds libpq's default directory to unix_socket_directories, if the parameter is unset and the service may write there.
@@ -125,7 +129,7 @@ Status create_parent_directory(const std::string &file);
 Status create_service_directory(const std::string &path, const ServiceOwner &owner);
 // write_for_service() gives a new file to the service account; when run as root, a file with FileAccess::read belongs
 // to root and the service's group instead. An existing file keeps its owner and mode, unless all users have access to
-// it.
+// it. A file with FileAccess::write is written as account_for_file().
 enum class FileAccess : uint8_t { read, write };
 Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileAccess right);
 

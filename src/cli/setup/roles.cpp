@@ -56,6 +56,12 @@ std::string role_script(const RequiredRoles &needs) {
         script += fmt::format("DO $do$ BEGIN GRANT pg_monitor TO {}; "
                               "EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n",
                               sql_identifier(needs.user));
+        // CONNECT may have been revoked from PUBLIC. A needless grant would be in the way of DROP ROLE.
+        script += fmt::format("DO $do$ BEGIN IF NOT pg_catalog.has_database_privilege({0}, "
+                              "pg_catalog.current_database(), 'CONNECT') THEN\n"
+                              "    EXECUTE pg_catalog.format('GRANT CONNECT ON DATABASE %I TO %I', "
+                              "pg_catalog.current_database(), {0}); END IF; END $do$;\n",
+                              sql_literal(needs.user));
     }
     if (!needs.admin.empty()) {
         script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
@@ -90,14 +96,19 @@ RequiredRoles required_roles(const Config &config, const OwnRoles &own) {
     return needs;
 }
 
-bool accepts_all_logins(const Config &config, const ServerAddress &server) {
-    return std::ranges::all_of(config.backends, [&](const BackendConfig &backend) {
-        const auto works = [&](const RequiredLogin &needed) {
-            return try_login(config, backend, needed, kTestLoginTimeout).verdict == LoginVerdict::accepted;
-        };
-        return backend.hostname != server.host || backend.port != server.port ||
-               std::ranges::all_of(required_logins(config, backend), works);
-    });
+Status check_all_logins(const Config &config, const ServerAddress &server) {
+    for (const BackendConfig &backend : config.backends) {
+        if (backend.hostname != server.host || backend.port != server.port) {
+            continue;
+        }
+        for (const RequiredLogin &needed : required_logins(config, backend)) {
+            const LoginTestResult tried = try_login(config, backend, needed, kTestLoginTimeout);
+            if (tried.verdict != LoginVerdict::accepted) {
+                return make_error("the login of the role {} does not work: {}", needed.login.user, tried.reason);
+            }
+        }
+    }
+    return Ok{};
 }
 
 std::string role_name_unused_by_standbys(const BlockingConnection &primary, const std::string &user) {
@@ -141,7 +152,7 @@ void wait_for_standbys(const BlockingConnection &primary) {
 void wait_for_logins(const Config &config, std::span<const ServerInfo> servers) {
     const auto deadline = monotonic_now() + kReplayTimeout;
     for (const ServerInfo &server : servers) {
-        while (server.in_recovery && !accepts_all_logins(config, server.address) && monotonic_now() < deadline) {
+        while (server.in_recovery && !check_all_logins(config, server.address) && monotonic_now() < deadline) {
             std::this_thread::sleep_for(kLoginRetryInterval);
         }
     }

@@ -29,8 +29,8 @@ std::string role_script(const RequiredRoles &needs);
 // Returns those of pgbalancer's own roles that this configuration uses, with verifiers of its passwords.
 RequiredRoles required_roles(const Config &config, const OwnRoles &own);
 
-// Whether all logins of the configuration work on `server`, which must be one of its nodes.
-bool accepts_all_logins(const Config &config, const ServerAddress &server);
+// Fails unless all logins of the configuration work on `server`, which must be one of its nodes.
+Status check_all_logins(const Config &config, const ServerAddress &server);
 
 // For roles whose passwords are unknown. Returns another role name if only standbys use `user` or its admin role,
 // because a new password would lock them out. Otherwise returns `user`.

@@ -11,7 +11,6 @@
 #include <netdb.h>
 #include <pg_config_manual.h>
 #include <pwd.h>
-#include <set>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -136,24 +135,6 @@ std::string name_in(const std::string &conninfo) {
         fallback = option.keyword == "fallback_application_name" ? option.value : fallback;
     }
     return fallback;
-}
-
-std::set<std::string> addresses_of(const std::string &host) {
-    addrinfo wanted{};
-    wanted.ai_socktype = SOCK_STREAM;
-    addrinfo *found = nullptr;
-    if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
-        return {};
-    }
-    const CHandle<addrinfo, freeaddrinfo> list(found);
-    std::set<std::string> addresses;
-    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
-        char text[NI_MAXHOST]{};
-        if (getnameinfo(one->ai_addr, one->ai_addrlen, text, sizeof text, nullptr, 0, NI_NUMERICHOST) == 0) {
-            addresses.emplace(text);
-        }
-    }
-    return addresses;
 }
 
 bool is_loopback(const std::string &host) {
@@ -345,6 +326,24 @@ bool is_name_of_many_servers(std::string_view host) {
            host.starts_with("cluster-custom-");
 }
 
+ResolvedHost resolve_host(const std::string &host) {
+    addrinfo wanted{};
+    wanted.ai_flags = AI_CANONNAME;
+    wanted.ai_socktype = SOCK_STREAM;
+    addrinfo *found = nullptr;
+    if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
+        return {};
+    }
+    const CHandle<addrinfo, freeaddrinfo> list(found);
+    ResolvedHost resolved{.full_name = found->ai_canonname != nullptr ? found->ai_canonname : host, .addresses = {}};
+    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
+        if (const auto address = PeerAddress::from_sockaddr(one->ai_addr, one->ai_addrlen)) {
+            resolved.addresses.push_back(*address);
+        }
+    }
+    return resolved;
+}
+
 bool is_same_server(const ServerAddress &one, const ServerAddress &other) {
     if (one.port != other.port) {
         return false;
@@ -353,9 +352,8 @@ bool is_same_server(const ServerAddress &one, const ServerAddress &other) {
         both_mean_own_machine(other.host, one.host)) {
         return true;
     }
-    const std::set<std::string> addresses = addresses_of(one.host);
-    return std::ranges::any_of(addresses_of(other.host),
-                               [&](const std::string &address) { return addresses.contains(address); });
+    const std::vector<PeerAddress> addresses = resolve_host(one.host).addresses;
+    return std::ranges::find_first_of(addresses, resolve_host(other.host).addresses) != addresses.end();
 }
 
 // SQLSTATE 28000 means that no pg_hba.conf rule admits the login, or that a method without passwords has failed; some

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "common/clock.h"
+#include "common/network.h"
 #include "common/passwords.h"
 #include "common/result.h"
 #include "pgclient/connection.h"
@@ -129,6 +130,12 @@ std::string detect_cluster_manager(const BlockingConnection &link);
 
 // Returns true for the names that AWS and CloudNativePG give to all standbys of a cluster together.
 bool is_name_of_many_servers(std::string_view host);
+
+struct ResolvedHost {
+    std::string full_name;
+    std::vector<PeerAddress> addresses; // none if the name is unknown
+};
+ResolvedHost resolve_host(const std::string &host);
 
 // Decides whether two addresses lead to the same server. Resolves host names, but does not connect.
 bool is_same_server(const ServerAddress &one, const ServerAddress &other);

@@ -209,21 +209,13 @@ struct JoinReader {
     }
 };
 
-bool has_only(std::string_view text, std::string_view punctuation) {
-    return !text.empty() && text.size() <= kMaxJoinNameBytes && text.front() != '-' && text.front() != '.' &&
-           std::ranges::all_of(text, [&](char c) {
-               return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') ||
-                      punctuation.find(c) != std::string_view::npos;
-           });
-}
-
 bool is_member_number(int number) { return number >= 0 && number < kMaxPeers; }
 
 bool is_well_formed(const JoinRequest &request) {
     constexpr size_t kMaxApplicationNameBytes = 63;
     const bool has_server = request.server_port != 0;
-    return has_only(request.name, "-_") && request.name.size() <= kMaxApplicationNameBytes &&
-           has_only(request.host, ".-_:") && (request.replaces == -1 || is_member_number(request.replaces)) &&
+    return is_plain_word(request.name, "-_") && request.name.size() <= kMaxApplicationNameBytes &&
+           is_plain_word(request.host, ".-_:") && (request.replaces == -1 || is_member_number(request.replaces)) &&
            (!has_server || (request.data_directory.starts_with('/') && !request.is_witness));
 }
 
@@ -233,14 +225,14 @@ bool is_well_formed(const SiteDescription &site) {
         return one.bytes >= 0 && one.bytes <= kMaxTablespaceBytes && (one.location.empty() || one.location[0] == '/');
     };
     return parse_number<uint8_t>(primary.version) && is_plain_file_name(primary.cluster_name) && site.workers > 0 &&
-           primary.max_connections > 0 && has_only(site.caller_host, ".-_:") &&
+           primary.max_connections > 0 && is_plain_word(site.caller_host, ".-_:") &&
            std::ranges::all_of(primary.tablespaces, is_sound);
 }
 
 bool is_well_formed(const SiteAdmission &admission) {
     const auto is_plain = [](const SiteFile &file) { return is_plain_file_name(file.name); };
     const auto is_below = [](const SiteFile &file) { return is_plain_file_name(file.name, 3); };
-    const auto is_parameter = [](const ServerSetting &setting) { return has_only(setting.name, "_"); };
+    const auto is_parameter = [](const ServerSetting &setting) { return is_plain_word(setting.name, "_"); };
     const auto names_file = [&](const ServerSetting &one) {
         return is_parameter(one) && is_plain_file_name(one.value, 3);
     };
@@ -272,9 +264,17 @@ template <class Message> Result<Message> read_join_text(std::string_view text, c
 
 } // namespace
 
+bool is_plain_word(std::string_view text, std::string_view punctuation) {
+    return !text.empty() && text.size() <= kMaxJoinNameBytes && text.front() != '-' && text.front() != '.' &&
+           std::ranges::all_of(text, [&](char c) {
+               return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') ||
+                      punctuation.find(c) != std::string_view::npos;
+           });
+}
+
 bool is_plain_file_name(std::string_view name, int depth) {
     const size_t slash = name.find('/');
-    return has_only(name.substr(0, slash), "._-") &&
+    return is_plain_word(name.substr(0, slash), "._-") &&
            (slash == std::string_view::npos || (depth > 1 && is_plain_file_name(name.substr(slash + 1), depth - 1)));
 }
 

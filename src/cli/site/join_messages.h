@@ -128,6 +128,8 @@ struct SiteAdmission {
     bool operator==(const SiteAdmission &) const = default;
 };
 
+// Letters, digits and `punctuation`, but no dot or dash at the beginning, and no longer than a host name.
+bool is_plain_word(std::string_view text, std::string_view punctuation);
 // Letters, digits and "._-", but no dot or dash at the beginning. With `depth` above 1, slashes separate such names.
 bool is_plain_file_name(std::string_view name, int depth = 1);
 

@@ -111,6 +111,9 @@ Result<JoinDecision> decide_join_server(const PrimaryDescription &primary, const
     const std::string &name = local != nullptr               ? local->cluster.name
                               : choices.cluster_name.empty() ? primary.cluster_name
                                                              : choices.cluster_name;
+    if (Status usable = check_cluster_name(name); !usable) {
+        return usable.error();
+    }
     const uint16_t usual_port = local != nullptr ? local->cluster.port : primary.port;
     JoinDecision decision{
         .plan = {.server = local != nullptr && is_site_standby(*local, primary) ? ServerPlan::adopt : ServerPlan::copy,
@@ -136,11 +139,6 @@ Result<JoinDecision> decide_join_server(const PrimaryDescription &primary, const
                                                 primary.collation_version, machine.collation_version));
     }
     return decision;
-}
-
-const ListedMachine *listed_with_number(std::span<const ListedMachine> machines, int number) {
-    const auto found = std::ranges::find(machines, number, &ListedMachine::number);
-    return found == machines.end() ? nullptr : &*found;
 }
 
 // Returns the first reason why the loss of a machine could stop the site or lose commits, or an empty string.
@@ -213,6 +211,10 @@ std::vector<std::string> describe_join(const SiteDescription &site, const JoinDe
                                 name, site.caller_host, choices.is_witness ? "witness" : "member"));
     if (decision.moves_aside) {
         lines.push_back(fmt::format("stop the unused cluster {}, and move its files to {}", label, aside));
+    } else if (decision.has_cluster && plan.server == ServerPlan::copy) {
+        lines.push_back(fmt::format("replace the configuration of {}, whose data directory {} is empty or not mounted, "
+                                    "and keep a copy in {}",
+                                    label, plan.data_directory, aside));
     }
     if (plan.server == ServerPlan::copy) {
         int64_t bytes = 0;
@@ -230,6 +232,11 @@ std::vector<std::string> describe_join(const SiteDescription &site, const JoinDe
             fmt::format("lower max_pool from {} to {} on all members, to fit max_connections", site.max_pool, *pool));
     }
     return lines;
+}
+
+const ListedMachine *listed_with_number(std::span<const ListedMachine> machines, int number) {
+    const auto found = std::ranges::find(machines, number, &ListedMachine::number);
+    return found == machines.end() ? nullptr : &*found;
 }
 
 Result<const ListedMachine *> find_replaced(std::span<const ListedMachine> machines, const std::string &name,

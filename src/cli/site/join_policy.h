@@ -75,6 +75,8 @@ std::vector<std::string> describe_join(const SiteDescription &site, const JoinDe
 
 // ---- On both sides ----
 
+// Returns null if no machine has the number.
+const ListedMachine *listed_with_number(std::span<const ListedMachine> machines, int number);
 // Returns the listed machine whose number the joining machine takes, or null. Fails if that machine is alive.
 // `server_port` is that of the joining machine's server, or 0.
 Result<const ListedMachine *> find_replaced(std::span<const ListedMachine> machines, const std::string &name,

@@ -1,5 +1,6 @@
 #include "cli/site/join_service.h"
 
+#include "cli/setup/server_info.h"
 #include "cli/site/join_policy.h"
 #include "cli/site/site_survey.h"
 #include "common/files.h"
@@ -7,12 +8,9 @@
 #include "config.h"
 #include "config/config_loader.h"
 #include "config/described_changes.h"
-#include "ipc/control_channel.h"
-#include "main/requests/control_socket.h"
 
 #include <algorithm>
 #include <filesystem>
-#include <poll.h>
 #include <thread>
 
 namespace pgbalancer {
@@ -20,7 +18,6 @@ namespace pgbalancer {
 namespace {
 
 constexpr std::chrono::seconds kJoinRequestTimeout{10};
-constexpr int kConfigureTimeoutMs = 30'000;
 // After another change of the overrides, this member needs a moment to receive it.
 constexpr std::chrono::milliseconds kAdmissionRetryDelay{200};
 constexpr int kAdmissionAttempts = 25;
@@ -80,28 +77,6 @@ Status read_named_files(const std::vector<std::string> &paths, std::vector<SiteF
     return Ok{};
 }
 
-// Sends changes of the overrides to the leader, by way of this machine's pgbalancer.
-Result<AnswerBody> request_changes(const Config &config, const std::string &changes) {
-    auto socket = connect_control_socket(config.work_dir);
-    const auto text = socket ? seal_text(changes) : socket.error();
-    if (!text) {
-        return text.error();
-    }
-    ControlChannel channel(std::move(*socket));
-    RequestBody request{};
-    request.kind = RequestKind::configure;
-    request.node = -1;
-    pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
-    if (channel.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text->get()) &&
-        poll(&readable, 1, kConfigureTimeoutMs) > 0) {
-        const auto message = channel.receive();
-        if (const auto answer = message && *message ? (*message)->body_as<AnswerBody>() : std::nullopt) {
-            return *answer;
-        }
-    }
-    return make_error("pgbalancer on {} did not answer the request for a new member", local_host_name());
-}
-
 // One request of a joining machine, with the configuration as it was when this object was made.
 class JoinAnswerer {
   public:
@@ -119,14 +94,14 @@ class JoinAnswerer {
         if (!facts) {
             return facts.error();
         }
-        const std::vector<PeerAddress> named = addresses_of_host(request_.host);
+        const std::vector<PeerAddress> named = resolve_host(request_.host).addresses;
         const PeerAddress seen = connection_.remote_address();
         if (request_.host_is_chosen && named.empty()) {
             return make_error("{} cannot resolve {}: give an address with --host", local_host_name(), request_.host);
         }
         const std::vector<PeerAddress> caller = request_.host_is_chosen ? named : std::vector{seen};
         for (ListedMachine &machine : *machines) {
-            const std::vector<PeerAddress> listed = addresses_of_host(machine.host);
+            const std::vector<PeerAddress> listed = resolve_host(machine.host).addresses;
             machine.is_at_caller = std::ranges::find_first_of(listed, caller) != listed.end();
         }
         const bool is_name_usable = request_.host_is_chosen || std::ranges::count(named, seen) > 0;
@@ -160,14 +135,8 @@ class JoinAnswerer {
         const std::string event =
             fmt::format("{} joins the site as member {}{} with token {}", request_.name, *number,
                         request_.replaces < 0 ? "" : ", in place of a listed machine,", connection_.caller().token_id);
-        const auto answer = request_changes(config_, described_changes(*changes, overrides, event));
-        if (!answer) {
-            return answer.error();
-        }
-        // The new member itself cannot have applied the change yet, and a lost one gets it later.
-        const std::string_view said = answer->message;
-        if (answer->code != AnswerCode::done && !said.starts_with("the change was accepted")) {
-            return Error{std::string(said)};
+        if (Status changed = change_site_overrides(load_, *changes, event); !changed) {
+            return changed.error();
         }
         fmt::print(stderr, "{}\n", event);
         return admission;

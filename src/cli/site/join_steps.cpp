@@ -23,19 +23,8 @@ constexpr std::chrono::seconds kSettlingTime{20};
 constexpr std::chrono::hours kLongestCopy{24 * 365};
 
 Result<Config> config_or_errors(ConfigLoad load) {
-    const auto error = std::ranges::find(load.problems, ConfigSeverity::error, &ConfigProblem::severity);
     return load.config ? Result<Config>(std::move(*load.config))
-                       : make_error("the site's configuration does not work here: {}", to_string(*error));
-}
-
-// Returns the first success of `attempt`, or its last error when the time is over.
-template <class Attempt> auto keep_trying(std::chrono::seconds limit, Attempt attempt) {
-    bctl::PollTimer timer(limit);
-    auto result = attempt();
-    while (!result && timer.sleep()) {
-        result = attempt();
-    }
-    return result;
+                       : make_error("the site's configuration does not work here: {}", errors_in(load));
 }
 
 // ---- Files ----
@@ -105,18 +94,21 @@ class StandbyBuilder {
 
     Status await_stream() {
         return await_own([](const ListedMachine &own) { return own.streams || own.is_primary; },
-                         "the server does not stream from the primary; \"bctl nodes\" and the server's log say why");
+                         fmt::format("the server does not stream from the primary; \"bctl nodes\" and the server's log "
+                                     "say why. If the primary no longer has the WAL that the server needs, replace the "
+                                     "server's data with \"bctl nodes recover {}\"",
+                                     record_.admission.number));
     }
 
   private:
-    template <class Test> Status await_own(Test is_ready, const char *problem) {
+    template <class Test> Status await_own(Test is_ready, const std::string &problem) {
         return keep_trying(kJoinStepTime, [&]() -> Status {
             const auto machines = survey_machines(session_.api(), config_);
             if (!machines) {
                 return machines.error();
             }
-            const auto own = std::ranges::find(*machines, record_.admission.number, &ListedMachine::number);
-            return own != machines->end() && is_ready(*own) ? Status(Ok{}) : Error{problem};
+            const ListedMachine *own = listed_with_number(*machines, record_.admission.number);
+            return own != nullptr && is_ready(*own) ? Status(Ok{}) : Error{problem};
         });
     }
 

@@ -1,7 +1,7 @@
 #include "cli/site/joining_server.h"
 
 #include "cli/setup/server_info.h"
-#include "cli/site/site_survey.h"
+#include "cli/site/primary_settings.h"
 #include "common/files.h"
 #include "common/network.h"
 #include "common/text.h"
@@ -171,16 +171,11 @@ Result<std::optional<DebianCluster>> find_planned_cluster(const JoinPlan &plan) 
     return std::optional<DebianCluster>();
 }
 
-Status status_of_program(const Result<std::string> &output) { return output ? Status(Ok{}) : output.error(); }
-
 // A server may also run outside its unit.
 Status stop_cluster(DebianCluster &cluster) {
     const Status stopped = status_of_program(program_output({"systemctl", "stop", cluster.unit()}));
-    const auto control = [&](const char *action) {
-        return program_output({"pg_ctlcluster", "--skip-systemctl-redirect", cluster.version, cluster.name, action});
-    };
     cluster.is_running = false;
-    return stopped && control("status") ? status_of_program(control("stop")) : stopped;
+    return stopped && control_cluster(cluster, "status") ? control_cluster(cluster, "stop") : stopped;
 }
 
 // An interrupted run may have stopped the cluster, and users may have filled it since.
@@ -192,27 +187,39 @@ ClusterContent content_before_stop(DebianCluster &cluster) {
     return content_by_catalogs(cluster);
 }
 
+// A later run finds the primary's files in the cluster's directory, so it must not copy again.
+Status keep_cluster_configuration(const DebianCluster &cluster, const std::string &aside) {
+    const std::string copy = aside + "/configuration";
+    if (path_exists(copy)) {
+        return Ok{};
+    }
+    auto done = program_output_as(cluster.owner, {"mkdir", "-p", "-m", "700", aside});
+    done = done ? program_output_as(cluster.owner, {"cp", "-RT", cluster.config_directory(), copy + ".new"}) : done;
+    return status_of_program(done ? program_output_as(cluster.owner, {"mv", "-T", copy + ".new", copy}) : done);
+}
+
 // Moves the contents, because the data directory may be a mount point. PG_VERSION goes first, so a later run can tell
 // that the rest belongs to an unused cluster.
 Status move_unused_cluster(DebianCluster &cluster, const std::string &aside) {
     const std::string version_file = cluster.data_directory + "/PG_VERSION";
     const bool has_begun = path_exists(aside + "/PG_VERSION") && !path_exists(version_file);
     const ClusterContent content = has_begun ? ClusterContent::unused : content_before_stop(cluster);
+    if (content != ClusterContent::unused && content != ClusterContent::empty) {
+        return make_error("the cluster {} may have data of its own by now, so it is left alone", cluster.label());
+    }
+    if (Status kept = keep_cluster_configuration(cluster, aside); !kept) {
+        return kept;
+    }
     if (content == ClusterContent::empty) {
         return status_of_program(
             program_output_as(cluster.owner, {"mkdir", "-p", "-m", "700", cluster.data_directory}));
-    }
-    if (content != ClusterContent::unused) {
-        return make_error("the cluster {} may have data of its own by now, so it is left alone", cluster.label());
     }
     if (Status stopped = stop_cluster(cluster); !stopped) {
         return stopped;
     }
     std::vector<std::vector<std::string>> programs;
     if (!has_begun) {
-        programs = {{"mkdir", "-p", "-m", "700", aside},
-                    {"cp", "-RT", cluster.config_directory(), aside + "/configuration"},
-                    {"mv", "-t", aside, version_file}};
+        programs.push_back({"mv", "-t", aside, version_file});
     }
     programs.push_back({"find", cluster.data_directory + "/", "-mindepth", "1", "-maxdepth", "1", "!", "-name",
                         "lost+found", "-exec", "mv", "-t", aside, "{}", "+"});
@@ -239,12 +246,7 @@ template <class Test> std::string without_settings(std::string_view text, Test i
 Status write_cluster_file(const DebianCluster &cluster, const std::string &path, std::string_view text, mode_t mode) {
     const passwd *owner = getpwnam(cluster.owner.c_str());
     const ScopedAccount account(owner->pw_uid, owner->pw_gid);
-    std::error_code error; // ignored: the next call then fails, too
-    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
-    if (const Status written = replace_edited_file(path, text); !written) {
-        return make_error("could not write \"{}\": {}", path, written.error().message);
-    }
-    return chmod(path.c_str(), mode) == 0 ? Status(Ok{}) : system_error("could not change the mode of", path);
+    return write_server_file(path, text, mode);
 }
 
 std::vector<ServerSetting> essential_settings(const JoinRecord &record) {
@@ -275,8 +277,8 @@ Status write_cluster_files(const DebianCluster &cluster, const JoinRecord &recor
         const bool has_settings = named == server.file_names.end() && file.name != "environment";
         std::string text = has_settings ? without_own_settings(file.text) : file.text;
         text = file.name == "postgresql.conf" ? with_server_settings(text, own) : text;
-        // Debian's programs read the settings as any user.
-        const mode_t mode = has_settings                                                        ? 0644
+        // Debian's programs look for the port in postgresql.conf, as any user. They skip files that they cannot read.
+        const mode_t mode = file.name == "postgresql.conf"                                      ? 0644
                             : named != server.file_names.end() && named->name == "ssl_key_file" ? 0600
                                                                                                 : 0640;
         if (Status written = write_cluster_file(cluster, directory + file.name, text, mode); !written) {
@@ -295,7 +297,7 @@ Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, cons
     const PrimaryDescription &primary = site.primary;
     JoiningMachine machine{.name = name, .release = PGBALANCER_VERSION};
     for (const ListedMachine &listed : site.machines) {
-        if (listed.name != name && addresses_of_host(listed.host).empty()) {
+        if (listed.name != name && resolve_host(listed.host).addresses.empty()) {
             machine.unknown_hosts.push_back(listed.host);
         }
     }
@@ -331,7 +333,7 @@ Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, cons
 Status check_server_plan(const JoinDecision &decision, const PrimaryDescription &primary) {
     const JoinPlan &plan = decision.plan;
     if (plan.server != ServerPlan::copy) {
-        return Ok{};
+        return plan.server == ServerPlan::adopt ? check_server_service_knows(plan.data_directory) : Ok{};
     }
     if (!decision.has_cluster && !data_entries(plan.data_directory).empty()) {
         return make_error("\"{}\" is not empty: choose another directory with --data-directory", plan.data_directory);
@@ -410,13 +412,7 @@ std::string with_server_settings(std::string_view text, std::span<const ServerSe
 }
 
 std::string listen_addresses_like(std::string_view primarys, const std::string &own_address) {
-    for (std::string_view rest = primarys; !rest.empty();) {
-        if (const std::string_view one = trimmed(take_until(rest, ','));
-            one == "*" || one == "0.0.0.0" || one == "::") {
-            return "*";
-        }
-    }
-    return "localhost," + own_address;
+    return listens_everywhere(primarys) ? "*" : "localhost," + own_address;
 }
 
 } // namespace pgbalancer

@@ -14,7 +14,8 @@ namespace pgbalancer {
 // Changes nothing.
 Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, const std::string &name, bool has_server);
 
-// Fails unless the plan's port is free, and its directories can take the copy. Changes nothing.
+// Fails unless the plan's port is free, and its directories can take the copy; or unless an adopted standby can be
+// managed. Changes nothing.
 Status check_server_plan(const JoinDecision &decision, const PrimaryDescription &primary);
 
 // Leaves a stopped cluster with the primary's settings and without data, ready for a recovery. May be repeated.

@@ -1,8 +1,13 @@
 #include "cli/site/machine_setup.h"
 
+#include "cli/services/server_request.h"
+#include "cli/services/server_service.h"
+#include "cli/setup/server_info.h"
+#include "cli/site/join_messages.h"
 #include "common/clock.h"
 #include "common/files.h"
 #include "common/network.h"
+#include "common/password_prompt.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
 #include "config.h"
@@ -15,8 +20,8 @@
 
 #include <algorithm>
 #include <array>
+#include <cstdio>
 #include <fmt/format.h>
-#include <netdb.h>
 #include <optional>
 #include <sys/mman.h>
 #include <sys/stat.h>
@@ -35,29 +40,6 @@ constexpr const char *kMainUnit = "pgbalancer.service";
 constexpr int kConnectionsBesidePools = 5;
 // A worker with fewer connections would often close one pool's connection to open one for another pool.
 constexpr int kConnectionsForOneWorker = 20;
-
-struct ResolvedName {
-    std::string full_name;
-    std::vector<PeerAddress> addresses;
-};
-
-ResolvedName resolve_machine_name(const std::string &name) {
-    addrinfo wanted{};
-    wanted.ai_flags = AI_CANONNAME;
-    wanted.ai_socktype = SOCK_STREAM;
-    addrinfo *found = nullptr;
-    if (getaddrinfo(name.c_str(), nullptr, &wanted, &found) != 0) {
-        return {};
-    }
-    const CHandle<addrinfo, freeaddrinfo> list(found);
-    ResolvedName resolved{.full_name = found->ai_canonname != nullptr ? found->ai_canonname : name, .addresses = {}};
-    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
-        if (const auto address = PeerAddress::from_sockaddr(one->ai_addr, one->ai_addrlen)) {
-            resolved.addresses.push_back(*address);
-        }
-    }
-    return resolved;
-}
 
 // Other machines may not know such a name.
 bool is_in_hosts_file(const std::string &name) {
@@ -104,22 +86,13 @@ std::optional<PeerAddress> main_address(std::vector<InterfaceAddress> own, const
     return own.size() == 1 ? std::optional(own.front().address) : std::nullopt;
 }
 
-bool is_plain_host(std::string_view host, std::string_view punctuation) {
-    constexpr size_t kMaxHostBytes = 253;
-    return !host.empty() && host.size() <= kMaxHostBytes && host.front() != '-' &&
-           std::ranges::all_of(host, [&](char c) {
-               return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') ||
-                      punctuation.find(c) != std::string_view::npos;
-           });
-}
-
 // A name that means a loopback address here is accepted: Debian's /etc/hosts does that with the machine's own name.
 Status check_host_option(const std::string &host, const std::vector<InterfaceAddress> &own) {
-    if (!is_plain_host(host, ".-_:") || is_local_host(host)) {
+    if (!is_plain_word(host, ".-_:") || is_local_host(host)) {
         return make_error("--host must be a name or address under which other machines reach this one, not \"{}\"",
                           printable(host));
     }
-    const bool is_own = std::ranges::any_of(resolve_machine_name(host).addresses, [&](const PeerAddress &address) {
+    const bool is_own = std::ranges::any_of(resolve_host(host).addresses, [&](const PeerAddress &address) {
         return address.is_loopback() || find_address(own, address) != nullptr;
     });
     return is_own ? Status(Ok{}) : make_error("--host: {} does not lead to this machine", host);
@@ -157,7 +130,7 @@ int connections_of_one_member(int max_connections, int serving_members) {
 Result<SiteMachine> find_this_machine(const std::string &host_option, const std::string &neighbor) {
     const std::string host_name = local_host_name();
     SiteMachine machine{.name = lower_case(host_name.substr(0, host_name.find('.'))), .host = host_option};
-    if (!is_plain_host(machine.name, "-_") || machine.name == "localhost") {
+    if (!is_plain_word(machine.name, "-_") || machine.name == "localhost") {
         return make_error("each machine needs a name of its own, and \"{}\" is not usable: run \"hostnamectl "
                           "set-hostname NAME\"",
                           printable(host_name));
@@ -168,9 +141,9 @@ Result<SiteMachine> find_this_machine(const std::string &host_option, const std:
         return usable ? Result<SiteMachine>(machine) : usable.error();
     }
     const auto address = main_address(own, neighbor);
-    const ResolvedName resolved = resolve_machine_name(host_name);
+    const ResolvedHost resolved = resolve_host(host_name);
     const bool is_name_usable =
-        resolved.full_name.find('.') != std::string::npos && is_plain_host(resolved.full_name, ".-_") &&
+        resolved.full_name.find('.') != std::string::npos && is_plain_word(resolved.full_name, ".-_") &&
         !is_in_hosts_file(resolved.full_name) &&
         std::ranges::all_of(resolved.addresses,
                             [&](const PeerAddress &one) { return find_address(own, one) != nullptr; }) &&
@@ -228,6 +201,15 @@ Result<std::vector<DebianCluster>> list_debian_clusters() {
     return parse_debian_clusters(*listed);
 }
 
+// The unit postgresql@15-a-b looks for /etc/postgresql/15/a/b.
+Status check_cluster_name(const std::string &name) {
+    return name.find('-') == std::string::npos
+               ? Status(Ok{})
+               : make_error("systemd cannot start a cluster with a hyphen in its name, as in \"{}\": use another name; "
+                            "pg_renamecluster renames an existing cluster",
+                            name);
+}
+
 Result<std::string> program_output(const std::vector<std::string> &words, const ProgramEnvironment &environment) {
     // Files instead of pipes: a program may start a server that keeps its output open.
     const UniqueFd output(memfd_create("output", MFD_CLOEXEC));
@@ -261,6 +243,24 @@ Result<std::string> program_output_as(const std::string &account, std::vector<st
     return program_output(words, environment);
 }
 
+Status control_cluster(const DebianCluster &cluster, const char *action) {
+    return status_of_program(
+        program_output({"pg_ctlcluster", "--skip-systemctl-redirect", cluster.version, cluster.name, action}));
+}
+
+Status ask_for_consent(bool yes, std::string_view grave_change) {
+    if (yes || isatty(STDIN_FILENO) == 0) {
+        return yes || grave_change.empty()
+                   ? Status(Ok{})
+                   : make_error("to {}, add --yes or run this command at a terminal", grave_change);
+    }
+    fflush(stdout);
+    if (isatty(STDERR_FILENO) == 0) { // confirm() asks there
+        dprintf(STDIN_FILENO, "Continue? [y/N] ");
+    }
+    return confirm("") ? Status(Ok{}) : Error{"canceled"};
+}
+
 Status check_site_machine(const std::string &config_file) {
     if (PGBALANCER_HAS_WATCHDOG == 0) {
         return Error{"a site needs the watchdog, and this pgbalancer was built without it"};
@@ -285,6 +285,17 @@ Status check_site_machine(const std::string &config_file) {
         }
     }
     return Ok{};
+}
+
+Status check_server_service_knows(const std::string &data_directory) {
+    std::string said;
+    const auto exit_code = ask_server_service(unit_request_text(data_directory, true),
+                                              {.on_line = [&](std::string_view line) { said = line; }});
+    return !exit_code || *exit_code == 0
+               ? Status(Ok{})
+               : make_error("pgbalancer cannot manage this server: {}. The cluster's postgresql.conf must set "
+                            "data_directory itself, not in an included file",
+                            said);
 }
 
 Status check_site_ports(const Config &config) {
@@ -354,9 +365,8 @@ Status write_member_number(const std::string &config_file, int number) {
 }
 
 Status prepare_machine() {
-    const auto started =
-        program_output({"systemctl", "enable", "--now", kServerSocketUnit, kMemberSocketUnit, kMainUnit});
-    return started ? Status(Ok{}) : started.error();
+    return status_of_program(
+        program_output({"systemctl", "enable", "--now", kServerSocketUnit, kMemberSocketUnit, kMainUnit}));
 }
 
 Result<std::string> machine_overrides(const SiteMachineEntry &entry, const Config &config) {

@@ -49,6 +49,9 @@ Result<std::vector<DebianCluster>> list_debian_clusters();
 // Parses the output of `pg_lsclusters --no-header`. Pure.
 std::vector<DebianCluster> parse_debian_clusters(std::string_view text);
 
+// Fails if Debian's systemd unit cannot start a cluster with this name. Pure.
+Status check_cluster_name(const std::string &name);
+
 // ---- Programs ----
 
 using ProgramEnvironment = std::vector<std::pair<std::string, std::string>>;
@@ -59,12 +62,25 @@ Result<std::string> program_output(const std::vector<std::string> &words, const 
 // Likewise, as another account.
 Result<std::string> program_output_as(const std::string &account, std::vector<std::string> words,
                                       const ProgramEnvironment &environment = {});
+// For a program whose output is of no interest.
+inline Status status_of_program(const Result<std::string> &output) { return output ? Status(Ok{}) : output.error(); }
+// Runs pg_ctlcluster, past the cluster's unit.
+Status control_cluster(const DebianCluster &cluster, const char *action);
+
+// ---- The user ----
+
+// Asks whether to continue, if standard input is a terminal. Otherwise only a `grave_change`, such as "restart
+// PostgreSQL", is refused. `yes` is the option --yes.
+Status ask_for_consent(bool yes, std::string_view grave_change = {});
 
 // ---- Checks that change nothing ----
 
 // Fails unless this machine can be part of a site: the caller is root, systemd runs and has pgbalancer's units, the
 // program has the watchdog, and `config_file` is the file that the units use.
 Status check_site_machine(const std::string &config_file);
+
+// Fails if the server service does not know the cluster. Passes if that service cannot be asked yet.
+Status check_server_service_knows(const std::string &data_directory);
 
 // Fails if another program uses a port that a member with this configuration needs.
 Status check_site_ports(const Config &config);

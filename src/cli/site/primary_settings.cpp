@@ -3,6 +3,7 @@
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/text.h"
+#include "config/config_reader.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
@@ -46,46 +47,13 @@ std::string slot_limit_for(uint64_t free_bytes) {
     return megabytes >= 1024 ? fmt::format("{}GB", megabytes / 1024) : fmt::format("{}MB", megabytes);
 }
 
-bool listens_everywhere(std::string_view addresses) {
-    while (!addresses.empty()) {
-        const std::string_view address = trimmed(take_until(addresses, ','));
-        if (address == "*" || address == "0.0.0.0") {
-            return true;
-        }
-    }
-    return false;
-}
-
 std::string primary_settings_text(const std::vector<PlannedSetting> &plan) {
     std::string text = "# The settings that a pgbalancer site needs. They overrule those in postgresql.conf.\n"
                        "# \"pgbalancer init --cluster\" has written this file, and \"pgbalancer join\" copies it.\n";
     for (const PlannedSetting &setting : plan) {
-        text += fmt::format("{} = '", setting.name);
-        for (const char c : setting.value) {
-            text.append(c == '\'' || c == '\\' ? 2 : 1, c);
-        }
-        text += "'\n";
+        text += fmt::format("{} = {}\n", setting.name, conf_quoted(setting.value));
     }
     return text;
-}
-
-Status write_server_file(const std::string &path, std::string_view text) {
-    std::error_code error;
-    const std::string real = std::filesystem::weakly_canonical(path, error);
-    struct stat before {};
-    // The cluster's owner can replace a file that root has created, but cannot give the new one to root.
-    const bool is_foreign = stat(real.c_str(), &before) == 0 && before.st_uid != geteuid();
-    const Status written =
-        is_foreign ? replace_file(real, text, before.st_mode & 0777) : replace_edited_file(real, text);
-    return written ? written : make_error("could not write \"{}\": {}", path, written.error().message);
-}
-
-Status create_settings_file(const DebianCluster &cluster, std::string_view text) {
-    const std::string path = primary_settings_path(cluster);
-    std::error_code ignored; // writing then fails, too
-    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), ignored);
-    const Status written = write_server_file(path, text);
-    return !written || chmod(path.c_str(), 0644) == 0 ? written : system_error("could not change the mode of", path);
 }
 
 // Clusters from before Debian's conf.d lack the line that includes it.
@@ -232,6 +200,32 @@ std::string primary_settings_path(const DebianCluster &cluster) {
     return cluster.config_directory() + "/" + kPrimarySettingsFile;
 }
 
+bool listens_everywhere(std::string_view addresses) {
+    while (!addresses.empty()) {
+        const std::string_view address = trimmed(take_until(addresses, ','));
+        if (address == "*" || address == "0.0.0.0") {
+            return true;
+        }
+    }
+    return false;
+}
+
+Status write_server_file(const std::string &path, std::string_view text, std::optional<mode_t> mode) {
+    std::error_code ignored; // writing then fails, too
+    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), ignored);
+    const std::string real = mode ? path : std::filesystem::weakly_canonical(path, ignored).string();
+    struct stat before {};
+    const bool exists = stat(real.c_str(), &before) == 0;
+    const mode_t wanted = mode.value_or(before.st_mode & 0777);
+    // An edit keeps owner and mode. But the cluster's owner cannot give a file to root, and a secret must never have
+    // a wider mode.
+    const bool can_edit = !exists || (before.st_uid == geteuid() && (before.st_mode & 0777) == wanted);
+    if (Status written = can_edit ? replace_edited_file(real, text) : replace_file(real, text, wanted); !written) {
+        return make_error("could not write \"{}\": {}", path, written.error().message);
+    }
+    return chmod(real.c_str(), wanted) == 0 ? Status(Ok{}) : system_error("could not change the mode of", path);
+}
+
 Status write_primary_settings(const BlockingConnection &primary, const DebianCluster &cluster,
                               const std::vector<PlannedSetting> &plan) {
     // The cluster's owner controls these directories, so root writes there only with that account's rights.
@@ -240,7 +234,7 @@ Status write_primary_settings(const BlockingConnection &primary, const DebianClu
         return system_error("could not examine", cluster.config_directory());
     }
     const ScopedAccount as_owner(directory.st_uid, directory.st_gid);
-    Status done = create_settings_file(cluster, primary_settings_text(plan));
+    Status done = write_server_file(primary_settings_path(cluster), primary_settings_text(plan), 0644);
     done = done ? include_settings_file(primary, cluster) : done;
     for (const PlannedSetting &setting : plan) {
         done = done && setting.is_change() ? remove_overruling_lines(primary, cluster, setting.name) : done;

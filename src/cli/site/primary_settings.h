@@ -9,7 +9,9 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
+#include <sys/types.h>
 #include <vector>
 
 namespace pgbalancer {
@@ -52,5 +54,13 @@ std::string primary_settings_path(const DebianCluster &cluster);
 // Writes the file, and reloads the server. A line elsewhere that would overrule a change is turned into a comment.
 Status write_primary_settings(const BlockingConnection &primary, const DebianCluster &cluster,
                               const std::vector<PlannedSetting> &plan);
+
+// ---- Also for a standby ----
+
+// Whether this value of listen_addresses covers all IPv4 addresses. Pure.
+bool listens_everywhere(std::string_view addresses);
+
+// Call it as the cluster's owner. Without a mode, the file must exist; it then keeps its mode, and a link is followed.
+Status write_server_file(const std::string &path, std::string_view text, std::optional<mode_t> mode = {});
 
 } // namespace pgbalancer

@@ -26,6 +26,13 @@ ConfigLoad load_site_texts(const std::string &path, const std::string &text, con
     return load_config_layers(std::move(layers), path);
 }
 
+Result<std::optional<std::string>> read_former_overrides(const std::string &work_dir) {
+    const std::string path = overrides_path(work_dir);
+    const auto owner = find_service_owner(work_dir);
+    const auto account = owner ? account_for_file(path, *owner) : std::optional<ScopedAccount>();
+    return read_file_text(path);
+}
+
 // Whether the name is such as backend_port1 or health_check_timeout1.
 bool is_node_parameter(std::string_view name) {
     return (name.starts_with("backend_") || name.starts_with("health_check_")) && name.back() >= '0' &&
@@ -269,7 +276,7 @@ Result<FormerSetup> read_former_setup(const std::string &config_file) {
         return make_error("this machine was a member of a group. To start anew, move the contents of {} away",
                           file->config.work_dir);
     }
-    const auto overrides = read_file_text(overrides_path(file->config.work_dir));
+    const auto overrides = read_former_overrides(file->config.work_dir);
     if (!overrides) {
         return overrides.error();
     }

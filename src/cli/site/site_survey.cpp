@@ -1,20 +1,26 @@
 #include "cli/site/site_survey.h"
 
 #include "common/api_socket.h"
+#include "common/network.h"
 #include "common/passwords.h"
 #include "common/text.h"
+#include "config/described_changes.h"
+#include "main/requests/control_socket.h"
 #include "pgclient/logins.h"
 
 #include <algorithm>
+#include <cstring>
 #include <filesystem>
 #include <map>
-#include <netdb.h>
+#include <poll.h>
 
 namespace pgbalancer {
 
 namespace {
 
 constexpr std::chrono::seconds kSurveyLoginTimeout{10};
+constexpr int kSiteRequestTimeoutMs = 60'000;
+constexpr std::chrono::seconds kOverridesArrivalTime{5};
 
 constexpr const char *kPrimaryFactsQuery =
     "SELECT current_setting('server_version_num')::int / 10000, current_setting('config_file'), system_identifier, "
@@ -45,8 +51,49 @@ constexpr const char *kNamedFilesQuery =
     "SELECT name, setting FROM pg_settings WHERE setting <> '' AND (name IN ('hba_file', 'ident_file') OR "
     "name IN ('ssl_cert_file', 'ssl_key_file', 'ssl_ca_file', 'ssl_crl_file', 'ssl_dh_params_file') AND "
     "current_setting('ssl')::bool)";
-constexpr const char *kEssentialSettingsQuery = "SELECT name, current_setting(name) FROM pg_settings WHERE name IN "
-                                                "('listen_addresses', 'wal_log_hints', 'max_slot_wal_keep_size')";
+// This session may have a weaker synchronous_commit than the server, from its database or its role.
+constexpr const char *kEssentialSettingsQuery =
+    "SELECT name, CASE WHEN name = 'synchronous_commit' AND setting <> 'remote_apply' THEN 'on' "
+    "ELSE current_setting(name) END FROM pg_settings WHERE name IN ('listen_addresses', 'wal_log_hints', "
+    "'max_slot_wal_keep_size', 'synchronous_commit', 'full_page_writes', 'hot_standby', 'hot_standby_feedback')";
+
+// `text` is for a configure request.
+Result<AnswerBody> answer_of_site(const Config &config, const RequestBody &request, const UniqueFd &text) {
+    auto socket = connect_control_socket(config.work_dir);
+    if (!socket) {
+        return socket.error();
+    }
+    ControlChannel channel(std::move(*socket));
+    pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
+    if (channel.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text.get()) &&
+        poll(&readable, 1, kSiteRequestTimeoutMs) > 0) {
+        const auto message = channel.receive();
+        if (const auto answer = message && *message ? (*message)->body_as<AnswerBody>() : std::nullopt) {
+            return *answer;
+        }
+    }
+    return make_error("pgbalancer on {} did not answer the request", local_host_name());
+}
+
+Status status_of_answer(const Result<AnswerBody> &answer) {
+    if (!answer) {
+        return answer.error();
+    }
+    return answer->code == AnswerCode::done || answer->code == AnswerCode::begun
+               ? Status(Ok{})
+               : Error{std::string(answer->message, strnlen(answer->message, sizeof answer->message))};
+}
+
+// Without a leader, this member's overrides may be ones that no majority has.
+bool has_site_changes(const Config &config, const std::string &changes) {
+    bctl::ApiClient api(local_api_settings(config));
+    if (!survey_machines(api, config)) {
+        return false;
+    }
+    const ConfigLoad load = load_config_file(config.source_path);
+    const std::string_view overrides = load.layers.text_of(Layer::override);
+    return load.config && merge_overrides(overrides, changes) == merge_overrides(overrides, "");
+}
 
 ListedMachine &listed_entry(std::map<int, ListedMachine> &machines, int number, const std::string &host) {
     const std::string name = PeerAddress::from_text(host) ? host : lower_case(host.substr(0, host.find('.')));
@@ -194,19 +241,20 @@ std::string site_identity(const Config &config) {
     return base64_encode(hmac_sha256(config.wd_authkey, {"pgbalancer site identity"}).view());
 }
 
-std::vector<PeerAddress> addresses_of_host(const std::string &host) {
-    addrinfo wanted{};
-    wanted.ai_socktype = SOCK_STREAM;
-    addrinfo *found = nullptr;
-    const CHandle<addrinfo, freeaddrinfo> list(getaddrinfo(host.c_str(), nullptr, &wanted, &found) == 0 ? found
-                                                                                                        : nullptr);
-    std::vector<PeerAddress> addresses;
-    for (const addrinfo *one = list.get(); one != nullptr; one = one->ai_next) {
-        if (const auto address = PeerAddress::from_sockaddr(one->ai_addr, one->ai_addrlen)) {
-            addresses.push_back(*address);
-        }
-    }
-    return addresses;
+Status request_of_site(const Config &config, const RequestBody &request) {
+    return status_of_answer(answer_of_site(config, request, UniqueFd()));
+}
+
+Status change_site_overrides(const ConfigLoad &load, const std::string &changes, const std::string &event) {
+    RequestBody request{};
+    request.kind = RequestKind::configure;
+    request.node = -1;
+    const auto text = seal_text(described_changes(changes, load.layers.text_of(Layer::override), event));
+    const auto answer = text ? answer_of_site(*load.config, request, *text) : text.error();
+    // This code does not tell whether the change was made.
+    const bool was_made = answer && answer->code == AnswerCode::unavailable &&
+                          keep_trying(kOverridesArrivalTime, [&] { return has_site_changes(*load.config, changes); });
+    return was_made ? Ok{} : status_of_answer(answer);
 }
 
 Result<const BackendConfig *> find_site_primary(const Config &config, const std::vector<ListedMachine> &machines) {

@@ -2,9 +2,10 @@
 #pragma once
 
 #include "bctl/api_client.h"
+#include "bctl/session.h"
 #include "cli/site/join_messages.h"
-#include "common/network.h"
-#include "config/config.h"
+#include "config/config_loader.h"
+#include "ipc/control_channel.h"
 #include "pgclient/connection.h"
 
 #include <string>
@@ -21,8 +22,23 @@ Result<std::vector<ListedMachine>> survey_machines(bctl::ApiClient &api, const C
 // Is the same on all machines of a site, and does not reveal wd_authkey.
 std::string site_identity(const Config &config);
 
-// Returns no address if the name is unknown.
-std::vector<PeerAddress> addresses_of_host(const std::string &host);
+// Returns the first success of `attempt`, or its last error when the time is over.
+template <class Attempt> auto keep_trying(std::chrono::seconds limit, Attempt attempt) {
+    bctl::PollTimer timer(limit);
+    auto result = attempt();
+    while (!result && timer.sleep()) {
+        result = attempt();
+    }
+    return result;
+}
+
+// ---- Requests, which this machine's pgbalancer passes on to the leader ----
+
+// Succeeds if the request is done or has begun.
+Status request_of_site(const Config &config, const RequestBody &request);
+// Changes the overrides of `load`, unless they have changed since. Succeeds also if a member has not got the change
+// yet, because a joining or lost member cannot get it.
+Status change_site_overrides(const ConfigLoad &load, const std::string &changes, const std::string &event);
 
 // ---- The primary ----
 

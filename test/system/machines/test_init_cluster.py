@@ -48,11 +48,22 @@ def test_one_machine_becomes_a_site_after_its_refusals(no_machines, machine):
     check_refusal(machine, INIT, "must be run as root", user="postgres")
     check_refusal(machine, INIT, "add --yes")
     check_refusal(machine, INIT, "canceled", terminal=True, input="n\n")
+    check_refusal(machine, f"{INIT} 2>/dev/null", "Continue? [y/N]", terminal=True, input="n\n")
     for address, message in [("198.51.100.1", "in none of this machine's networks"), (CLIENT_ADDRESS, "is in use"),
                              (machine.address, "an address of this machine"), ("192.0.2.255", "first or last address")]:
         check_refusal(machine, f"pgbalancer init --cluster --yes --address={address}", message)
     check_refusal(machine, f"{INIT} --yes --host=db2.example.com", "does not lead to this machine")
     check_refusal(machine, f"{INIT} --yes --cluster-name=other", f"with --cluster-name: {machine.version}/main")
+    machine.run(f"mkdir {machine.config_directory}-b; cp {machine.config_directory}/*.conf {machine.config_directory}-b")
+    check_refusal(machine, f"{INIT} --yes --cluster-name=main-b", "a hyphen in its name")
+    machine.run(f"rm -r {machine.config_directory}-b")
+    machine.run(f"cd {machine.config_directory}; cp -p postgresql.conf /srv; grep ^data_directory postgresql.conf >conf.d/data.conf;"
+                "sed -i /^data_directory/d postgresql.conf")
+    check_refusal(machine, f"{INIT} --yes", "not in an included file")
+    machine.run(f"cd {machine.config_directory}; cp -p /srv/postgresql.conf .; rm conf.d/data.conf")
+    machine.run(f"install -m 600 /dev/null /srv/private; runuser -u pgbalancer -- ln -s /srv/private {OVERRIDES}")
+    check_refusal(machine, f"{INIT} --yes", "Permission denied")
+    machine.run(f"rm {OVERRIDES}")
     machine.query("CREATE ROLE pgautofailover_replicator")
     check_refusal(machine, f"{INIT} --yes", "pg_auto_failover manages this cluster")
     machine.query("DROP ROLE pgautofailover_replicator")
@@ -63,6 +74,8 @@ def test_one_machine_becomes_a_site_after_its_refusals(no_machines, machine):
     # Weak values that would overrule conf.d, and values of the user that are good enough.
     machine.write(f"{machine.config_directory}/postgresql.conf", "listen_addresses = 'localhost'\n", append=True)
     machine.query("ALTER SYSTEM SET hot_standby_feedback = off; ALTER SYSTEM SET max_slot_wal_keep_size = '3GB'; SELECT pg_reload_conf()")
+    machine.query("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; CREATE ROLE clients ROLE app;"
+                  "GRANT CONNECT ON DATABASE postgres TO clients")
     said = machine.run(INIT, terminal=True, input="y\n").stdout.replace("\r", "")
     question, _, report = said.partition("Continue? [y/N] ")
     assert "restart PostgreSQL" in question and "max_slot_wal_keep_size" not in question
@@ -82,7 +95,7 @@ def test_one_machine_becomes_a_site_after_its_refusals(no_machines, machine):
 
     # However many pools there are, this member takes no more than its third of the 100 connections.
     users = [f"user{number}" for number in range(40)]
-    machine.query("".join(f"CREATE ROLE {user} LOGIN PASSWORD 'secret';" for user in users))
+    machine.query("".join(f"CREATE ROLE {user} LOGIN PASSWORD 'secret' IN ROLE clients;" for user in users))
     together = threading.Barrier(len(users))
 
     def count_connections(user: str) -> int:
@@ -101,6 +114,14 @@ def test_one_machine_becomes_a_site_after_its_refusals(no_machines, machine):
 
 def test_an_interrupted_run_goes_on(no_machines, machine):
     create_application(machine)
+    # If the unit cannot start the server, the server runs outside it.
+    broken = f"/etc/systemd/system/{machine.postgres_unit.removesuffix('.service')}.service.d"
+    machine.run(f"mkdir {broken}; printf '[Service]\\nExecStartPre=/bin/false\\n' >{broken}/broken.conf; systemctl daemon-reload")
+    assert "a site needs its systemd unit" in machine.run("pgbalancer init --cluster --yes", check=False).stderr
+    assert machine.query("SELECT count(*) FROM orders") == "0"
+    machine.run(f"rm -r {broken}; systemctl daemon-reload; pg_ctlcluster --skip-systemctl-redirect {machine.version} main stop;"
+                f"rm {machine.config_directory}/conf.d/pgbalancer.conf; systemctl start {machine.postgres_unit}")
+
     # Each run is killed when it starts one of these programs, and so gets further than the one before.
     for program, word in [("systemctl", "restart"), ("systemctl", "pgbalancer-server.socket"), ("systemctl", "enable")]:
         script = f'#!/bin/sh\ncase "$1 $2" in "{word} "* | *" {word}") kill -9 $PPID; exit 1 ;; esac\nexec /bin/{program} "$@"\n'

@@ -69,6 +69,7 @@ def check_refusals(db1, db2, command: str) -> None:
     db2.run(f"{TABLESPACE}; mkdir /srv/small; mount -t tmpfs -o size=64m small /srv/small")
     check_refusal(db1, db2, f"{command} --cluster-name=b --port=5433 --data-directory=/srv/small/b", "where 64 MB are free")
     check_refusal(db1, db2, f"{command} --cluster-name=b", "choose another port")
+    check_refusal(db1, db2, f"{command} --cluster-name=a-b --port=5433", "a hyphen in its name")
     db2.write("/etc/pgbalancer/pgbalancer.conf", "backend_hostname0 = 'elsewhere'\n")
     check_refusal(db1, db2, command, "is not this site's configuration")
     db2.run("rm /etc/pgbalancer/pgbalancer.conf; hostname db1")
@@ -111,6 +112,8 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
             settings = "SHOW work_mem; SHOW max_connections; SHOW random_page_cost; SHOW synchronous_standby_names"
             assert standby.query(f"SELECT count(*) FROM orders; {settings}", dbname="shop").split() == ["100000", "7MB", "150", "1.5"]
             assert "198.51.100.0/24" in standby.read(f"{standby.config_directory}/pg_hba.conf")
+            modes = standby.run(f"cd {standby.config_directory}; stat -c %a postgresql.conf conf.d/tuning.conf").stdout
+            assert modes.split() == ["644", "640"]
             assert f"{standby} joins the site as member {standby.number}" in db1.run("bctl events").stdout
         assert "member of this site already" in join(db2, command)
 
@@ -119,7 +122,10 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
         db3.wipe()
         db3.run(f"{TABLESPACE}; {LOCALE}")
         check_refusal(db1, db3, command, "replace the lost machine db3", "add --yes")
-        assert READY.format(3, 3) in join(db3, f"{command} --yes")
+        db3.run(f"systemctl stop {db3.postgres_unit}; rm -r {db3.data_directory}; echo '# mine' >>{db3.config_directory}/pg_hba.conf")
+        said = join(db3, f"{command} --yes")
+        assert READY.format(3, 3) in said
+        assert "# mine" in db3.read(re.search(r"keep a copy in (\S+)", said)[1] + "/configuration/pg_hba.conf")
         await_condition(lambda: is_complete(machines), 30)
         load.await_commits()
         load.check_commits()
@@ -162,8 +168,11 @@ def test_a_standby_is_adopted_a_witness_votes_and_a_failover_does_not_wait_for_a
     db1, db2 = machines.add(2)
     hand_written.set_up_replication(machines)
     db2.run(f"touch {db2.data_directory}/base/kept")
+    db2.query("ALTER SYSTEM SET synchronous_commit = local; ALTER SYSTEM SET full_page_writes = off;"
+              "ALTER SYSTEM SET hot_standby_feedback = off")
     command = found_site(db1)
     assert "restart the standby" in join(db2, command)
+    assert db2.query("SHOW synchronous_commit; SHOW full_page_writes; SHOW hot_standby_feedback").split() == ["on"] * 3
     db2.run(f"test -e {db2.data_directory}/base/kept")
 
     db3, db4 = machines.add(2)

@@ -1,6 +1,7 @@
 """Members act on their own machine's server, and `pgbalancer remove` takes a machine out of the site."""
 
 import contextlib
+import re
 import socket
 import struct
 
@@ -83,6 +84,43 @@ def await_forgotten(removed, remaining) -> None:
     await_condition(is_forgotten, 60, interval=0.5)
 
 
+def check_joining_again(site) -> None:
+    """The removed db3 begins to join, is removed once more, and then joins."""
+    db1, _, db3 = site
+    command, record = db1.run("pgbalancer token").stdout.strip(), "/etc/pgbalancer/unfinished_join"
+    db3.write("/usr/local/bin/systemctl", '#!/bin/sh\n[ "$1" != enable ] && exec /bin/systemctl "$@"\n')
+    interrupted = db3.run(f"chmod +x /usr/local/bin/systemctl; {command}", check=False)
+    assert interrupted.status == 1 and record in interrupted.stderr, interrupted.output
+    db3.run(f"rm /usr/local/bin/systemctl; cp {record} /srv")
+    assert "db3 is removed" in db1.run("pgbalancer remove db3").output
+    said = db3.run(f"pgbalancer join {db1.address} </dev/null", check=False).output
+    assert "no longer applies" in said and "no token was given" in said, said
+    # A machine that could not be told of its removal learns of it from the site.
+    db3.run(f"cp /srv/unfinished_join {record}; rm /var/lib/pgbalancer/removed")
+    said = db3.run(command, deadline=240).output
+    assert "no longer applies" in said and "Ready: 3 members" in said, said
+
+
+def check_changing_the_passwords(site) -> None:
+    """As in CLUSTER.md."""
+    primary, *standbys = site
+    primary.query("CREATE ROLE newcomer LOGIN PASSWORD 'secret'")
+    former = re.search(r"^replication_password = '(.+)'", primary.read(CONFIGURATION), re.MULTILINE)[1]
+    names = "(health_check|auth|cluster_admin|replication)_password"
+    on_each(site, lambda machine: machine.run(f"sed -i -E 's/^({names}) .*/\\1 = changed/' {CONFIGURATION}"))
+    assert "on the primary's machine" in standbys[0].run("pgbalancer init", check=False).stderr
+    primary.run("pgbalancer init")
+    changed = primary.query("SELECT now()")
+    for standby in standbys:
+        standby.run("bctl reload")
+        standby.run(f"sed -i -E 's/{former}/changed/' {standby.data_directory}/postgresql.auto.conf;"
+                    f"systemctl reload {standby.postgres_unit}")
+    reconnected = f"SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND backend_start > '{changed}'"
+    await_condition(lambda: primary.query(reconnected) == "2" and is_complete(site), 60)
+    for machine in site:
+        site.connect(machine.address, 9999, user="newcomer", password="secret", dbname="postgres").close()
+
+
 def test_a_running_leader_removes_itself(site):
     db1, db2, db3 = site
     assert 'Run "bctl switchover" first' in refusal(db2, "db1")
@@ -115,6 +153,8 @@ def test_a_running_leader_removes_itself(site):
     db3.reboot()
     assert db3.unit_state("pgbalancer") == "inactive" and not db3.run("systemctl list-units --failed --no-legend").stdout
     assert await_condition(lambda: db3.query("SELECT pg_is_in_recovery(), to_regclass('tags')"), 30) == "t|tags"
+    check_joining_again(site)
+    check_changing_the_passwords(site)
 
 
 def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(site):

@@ -89,7 +89,11 @@ TEST(what_a_joining_machine_does_with_what_it_finds) {
     const Case cases[] = {
         {[](Scene &) {}, "stop the unused cluster 15/main, and move its files to ASIDE"},
         {[](Scene &s) { s.machine.clusters = {}; }, "in /var/lib/postgresql/15/main, replaces -1", "ASIDE"},
-        {with_cluster(cluster("main", 5433, empty, "")), "15/main a standby on port 5433", "ASIDE"},
+        {with_cluster(cluster("main", 5433, empty, "")), "15/main a standby on port 5433", "unused"},
+        {with_cluster(cluster("main", 5433, empty, "")),
+         "/data/main is empty or not mounted, and keep a copy in ASIDE"},
+        {with_cluster(standby("a-b", 5440)), "a hyphen in its name", "make"},
+        {[](Scene &s) { s.choices = {.cluster_name = "a-b", .port = 5433}; }, "a hyphen in its name", "make"},
         {with_cluster(standby("other", 5440)), "restart the standby 15/other", "copy of the primary"},
         {with_cluster(cluster("main", 5432, used)), "has data of its own. To leave it alone", "make"},
         {with_cluster(cluster("main", 5432, unknown)), "may have data of its own", "make"},
