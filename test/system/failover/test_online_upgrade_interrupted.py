@@ -49,8 +49,14 @@ def upgrade_at(balancer, step):
             obstacle.rows("BEGIN; SELECT 1")
 
         def is_held():
-            probe.send(fe.query("SELECT 1"))
-            return probe.is_silent(0.1) or not probe.receive_ready()
+            """The two clients take turns with an open transaction. For an old one, the upgrade would wait without a hold."""
+            nonlocal obstacle, probe
+            probe.send(fe.query("BEGIN; SELECT 1"))
+            if probe.is_silent(0.1) or not probe.receive_ready():
+                return True
+            obstacle.rows("COMMIT")
+            obstacle, probe = probe, obstacle
+            return False
 
         with start_upgrade(balancer, "-t", "20") as command:
             if step == "waiting":
@@ -63,6 +69,8 @@ def upgrade_at(balancer, step):
                 spin_until(lambda: f"upgrade: {step}" in balancer.log_text()[logged:])
             yield
             obstacle.close()
+            if step == "holding":
+                probe.close()
             print(step, command.communicate(timeout=60)[0])
             assert command.returncode in (0, 1)
 
