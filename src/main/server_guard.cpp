@@ -38,16 +38,11 @@ constexpr std::string_view kFencedLine = "the server was stopped";
 std::string guard_socket_path(const std::string &work_dir) { return work_dir + "/pgbalancer.guard"; }
 std::string pending_start_path(const std::string &work_dir) { return work_dir + "/pgbalancer.pending-start"; }
 
-// Lists the members that connect to the servers: those that serve clients, and those that have a server.
+// Lists all members. A witness connects to the servers too, because it votes on whether the primary is lost.
 std::string member_hosts(const Config &config) {
     std::string hosts;
     for (const PeerConfig &peer : config.peers) {
-        const auto is_its_server = [&peer](const BackendConfig &node) {
-            return !node.removed && node.member == peer.id;
-        };
-        if (!peer.witness || std::ranges::any_of(config.backends, is_its_server)) {
-            hosts += (hosts.empty() ? "" : ",") + peer.hostname;
-        }
+        hosts += (hosts.empty() ? "" : ",") + peer.hostname;
     }
     return hosts;
 }

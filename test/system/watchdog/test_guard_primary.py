@@ -70,7 +70,7 @@ def test_a_member_admits_the_others_whenever_their_list_changes(site):
     member.write_conf(hostname3="127.0.0.3", hostname4="127.0.0.4", wd_witness4="on", wd_port3=1, wd_port4=1)
     member.reload()
     peers.wait_for(lambda: "127.0.0.3/32" in peers.hba.read_text(), 20, "the new member is admitted")
-    assert "127.0.0.4" not in peers.hba.read_text()
+    assert "127.0.0.4/32" in peers.hba.read_text()  # a witness checks the servers too
 
 
 def test_only_a_declined_primary_is_started_again(site, moving):
