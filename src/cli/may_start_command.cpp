@@ -34,6 +34,16 @@ Result<std::string> data_directory_named(const std::string &cluster) {
     return std::string();
 }
 
+// The guard must not start a restored server later: as a standby, that server would replay past its recovery target.
+int decline_restore(const Config &config, const Error &why) {
+    (void)succeeded(set_pending_start(config.work_dir, false));
+    fprintf(stderr,
+            "pgbalancer: the restored server is not started, because %s.\n"
+            "pgbalancer: Run \"bctl maintenance on\", stop the primary, and start this server again.\n",
+            why.message.c_str());
+    return kExitStartDeclined;
+}
+
 int decline_start(const Config &config, const std::string &config_file, const Error &why) {
     const Status pending = set_pending_start(config.work_dir, true);
     fprintf(stderr,
@@ -71,7 +81,9 @@ int run_may_start(const CommandLine &line) {
     }
     const bool is_standby = std::filesystem::exists(*directory + "/standby.signal", ignored);
     if (const Status permitted = is_standby ? Ok{} : ask_server_guard(config->work_dir); !permitted) {
-        return decline_start(*config, line.config_file, permitted.error());
+        return std::filesystem::exists(*directory + "/recovery.signal", ignored)
+                   ? decline_restore(*config, permitted.error())
+                   : decline_start(*config, line.config_file, permitted.error());
     }
     const Status ended = set_pending_start(config->work_dir, false);
     return ended ? 0 : report_error(ended.error(), 0);

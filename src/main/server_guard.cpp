@@ -125,6 +125,7 @@ GuardView ServerGuard::view(int node) const {
                   .failover_holds = (shared.hold() & kHoldFailover) != 0,
                   .switchover_holds = (shared.hold() & kHoldSwitchover) != 0,
                   .has_primary = parts_.nodes.primary() >= 0,
+                  .in_maintenance = shared.in_maintenance(),
                   .others_can_fail_over = config.peers.size() >= 3 && promotes_standbys(config) &&
                                           config.backends[node].allow_to_failover && !shared.in_maintenance()};
     now.named = named_node(node, now.is_promised);

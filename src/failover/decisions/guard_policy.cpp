@@ -68,7 +68,8 @@ std::string_view GuardPolicy::why_no_primary(const GuardView &view) const {
     if (!has_right_to_write(view)) {
         return "this member is not in contact with a majority of the members";
     }
-    if (view.named == NamedNode::other) {
+    const bool may_replace = view.in_maintenance && !view.has_primary && !view.is_promised;
+    if (view.named == NamedNode::other && !may_replace) {
         return view.is_promised ? "another server is being promoted" : "another server is the primary";
     }
     if (view.failover_holds && !view.is_promised) {

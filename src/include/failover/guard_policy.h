@@ -7,7 +7,8 @@
 //
 // Starting. A server starts as a primary only while it is named, no failover holds writes, and its member has the right
 // to write (watchdog/mandate/leader_mandate.h). That right shows that the member's knowledge is at most 2 s old.
-// A new site has named no node yet, and lets its server start.
+// A new site has named no node yet, and lets its server start. In maintenance mode, an administrator may also start
+// another server while the primary is down, as a restore needs. That server is fenced if the primary returns.
 //
 // Fencing. A member whose server has been named fences it
 // a) as soon as another node is named. During a failover, the member reports no further revision of the agreed state as
@@ -58,6 +59,7 @@ struct GuardView {
     bool switchover_holds = false; // a switchover holds writes
     bool has_primary = false;      // the agreed primary is up, as far as this member sees
     bool is_worked_on = false;     // a running operation may stop or start the own server
+    bool in_maintenance = false;
     // At least three members are configured, a standby may be promoted, and maintenance mode is off.
     bool others_can_fail_over = false;
     bool is_voter = false;

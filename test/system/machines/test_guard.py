@@ -132,3 +132,39 @@ def test_the_primary_runs_without_pgbalancer_and_restarts_as_usual(site):
     primary.write(CONFIGURATION, "guard_primary = off\n", append=True)
     primary.run(f"systemctl start {primary.postgres_unit}")
     assert site.primary() is primary
+
+
+def test_a_backup_is_restored_to_its_target_on_a_standbys_machine(site):
+    await_complete(site)
+    primary = site.primary()
+    restored, other = (machine for machine in site if machine is not primary)
+    data = restored.query("SHOW data_directory")
+    start, stop = (f"pg_ctlcluster {'/'.join(data.split('/')[-2:])} {action}" for action in ("start", "stop"))
+    primary.query("CREATE TABLE before_the_backup ()")
+    conninfo = restored.query("SHOW primary_conninfo")
+    restored.run('pg_basebackup -d "$(cat)" -D /var/tmp/backup -c fast', input=conninfo + " application_name=backup", user="postgres")
+    primary.query("CREATE TABLE after_the_backup ()")
+
+    restored.run(stop)
+    restored.run(f"rm -r {data} && mv /var/tmp/backup {data} && touch {data}/recovery.signal", user="postgres")
+    target = "restore_command = 'false'\nrecovery_target = 'immediate'\nrecovery_target_action = 'promote'\n"
+    restored.run(f"cat >>{data}/postgresql.auto.conf", input=target, user="postgres")
+    restored.run(start, check=False)
+    assert "the restored server is not started" in restored.journal("-u", restored.postgres_unit)
+
+    primary.run("bctl maintenance on")
+    for machine in primary, other:
+        machine.run(stop)
+    await_condition(lambda: "the primary is now: none" in restored.journal("-u", "pgbalancer"), 30)
+    restored.run(start)
+    await_condition(lambda: restored.query("SELECT pg_is_in_recovery()") == "f", 30, "the restore has reached its target")
+    restored.run(f"systemctl restart {restored.postgres_unit}")
+    assert restored.query("SELECT string_agg(relname, ' ') FROM pg_class WHERE relname ~ '_the_backup'") == "before_the_backup"
+
+    await_condition(lambda: "quarantined" in restored.run("bctl nodes").stdout, 30)
+    restored.run(f"bctl nodes attach {restored.number} --force")
+    for machine in primary, other:
+        restored.run(f"bctl nodes recover {machine.number} --force")
+    restored.run("bctl maintenance off")
+    await_complete(site)
+    assert site.primary() is restored
