@@ -55,6 +55,22 @@ bool is_site_standby(const LocalCluster &local, const PrimaryDescription &primar
     return local.system_identifier == primary.system_identifier && local.cluster.is_standby;
 }
 
+// A member guards only its own node. After a join beside it, a former primary would start as a second primary.
+Status check_no_former_primary(const SiteDescription &site, const JoiningMachine &machine) {
+    const bool has_primary =
+        std::ranges::any_of(site.machines, [](const ListedMachine &one) { return one.is_primary && one.is_at_caller; });
+    for (const LocalCluster &local : machine.clusters) {
+        const DebianCluster &cluster = local.cluster;
+        if (!has_primary && local.system_identifier == site.primary.system_identifier && !cluster.is_standby) {
+            return make_error("the cluster {} has the site's data, but is no standby, so it could start as a second "
+                              "primary. It may have commits of its own: save what you need, and then delete it with "
+                              "\"pg_dropcluster --stop {} {}\"",
+                              cluster.label(), cluster.version, cluster.name);
+        }
+    }
+    return Ok{};
+}
+
 // Returns the cluster that would become the site's server, or null if it must be created.
 const LocalCluster *choose_cluster(const PrimaryDescription &primary, const JoiningMachine &machine,
                                    const JoinChoices &choices) {
@@ -160,6 +176,9 @@ Result<JoinDecision> decide_join(const SiteDescription &site, const JoiningMachi
                                  const JoinChoices &choices) {
     if (const Status complete = check_requirements(site, machine, choices.has_server); !complete) {
         return complete.error();
+    }
+    if (Status safe = check_no_former_primary(site, machine); !safe) {
+        return safe.error();
     }
     auto decision = choices.has_server ? decide_join_server(site.primary, machine, choices) : JoinDecision{};
     if (!decision) {

@@ -308,12 +308,12 @@ Result<JoiningMachine> inspect_joining_machine(const SiteDescription &site, cons
             machine.versions.push_back(entry.path().filename());
         }
     }
-    if (!has_server || machine.versions.empty()) {
+    if (machine.versions.empty()) {
         return machine;
     }
     const auto clusters = list_debian_clusters();
     if (!clusters) {
-        return clusters.error();
+        return has_server ? Result<JoiningMachine>(clusters.error()) : machine;
     }
     for (const DebianCluster &cluster : *clusters) {
         machine.clusters.push_back(cluster.version == primary.version ? inspect_local_cluster(cluster)

@@ -176,3 +176,5 @@ def test_a_lost_primary_is_removed_and_does_no_harm_when_it_returns(site):
         load.check_one_writable_server()
     assert site.primary() is not db1 and leader(site) is not db1
     await_forgotten(db1, [db2, db3])
+    refused = db1.run(f"{db2.run('pgbalancer token').stdout.strip()} --witness", check=False)
+    assert refused.status == 1 and "could start as a second primary" in refused.stderr, refused.output

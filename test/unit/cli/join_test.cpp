@@ -98,6 +98,14 @@ TEST(what_a_joining_machine_does_with_what_it_finds) {
         {with_cluster(cluster("main", 5432, used)), "has data of its own. To leave it alone", "make"},
         {with_cluster(cluster("main", 5432, unknown)), "may have data of its own", "make"},
         {with_cluster(cluster("main", 5432, unused, "7")), "is no standby", "make"},
+        {[](Scene &s) {
+             s.machine.clusters[0].system_identifier = "7", s.choices = {false, true};
+         },
+         "a second primary", "make"},
+        {[](Scene &s) {
+             s.machine.clusters[0].system_identifier = "7", s.choices = {.cluster_name = "b", .port = 5433};
+         },
+         "a second primary", "make"},
         {with_cluster(cluster("other", 5432, used)), "choose another port for the standby with --port", "make"},
         {[](Scene &s) { s.machine.clusters[0].cluster.supervisor = "patroni"; }, "patroni runs", "make"},
         {[](Scene &s) { s.choices = {.cluster_name = "site", .port = 5433}; }, "15/site a standby on port 5433",
