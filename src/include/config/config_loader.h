@@ -79,7 +79,7 @@ struct ConfigSources {
 struct ConfigLoad {
     std::optional<Config> config; // set when no problem is an error
     // Set instead of `config` if work_dir and pid_file_name are certain despite the errors, so that a running instance
-    // can be found. All other fields are meaningless.
+    // can be found. Any other field may have kept its default because of an error.
     std::optional<Config> partial_config;
     std::vector<ConfigProblem> problems; // in the order of their lines
     ConfigLayers layers;                 // what was read, for load_config_layers()

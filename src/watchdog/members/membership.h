@@ -179,8 +179,8 @@ bool can_rejoin(int self, Voters voters, Voters current);
 //
 // If a member's watchdog directory is deleted, its cluster may still operate among the peers that it cannot reach. So a
 // former member (Environment::save_joined()) chooses a founder only when it reaches all peers. So does a machine that
-// `pgbalancer join` has added. If its whole work_dir
-// is lost, a second cluster can arise; is_outranked() then stops one of the two.
+// `pgbalancer join` has added. If a member's whole work_dir is lost, a second cluster can arise; is_outranked() then
+// stops one of the two.
 
 class PeerJoin {
   public:

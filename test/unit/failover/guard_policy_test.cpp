@@ -105,6 +105,7 @@ TEST(a_server_is_fenced_only_if_another_may_become_the_primary) {
 
 TEST(a_server_starts_in_the_role_that_the_members_have_decided) {
     using enum StartRole;
+    const GuardView in_maintenance = with(kStandby, &GuardView::in_maintenance, true);
     const struct {
         const char *what;
         GuardView now;
@@ -114,6 +115,8 @@ TEST(a_server_starts_in_the_role_that_the_members_have_decided) {
         {"it is the primary", kPrimary, true, primary},
         {"a new site has no primary yet", in_contact(NamedNode::none), true, primary},
         {"another node is the primary", kStandby, false, standby},
+        {"maintenance mode is on", in_maintenance, false, standby},
+        {"the primary is down too", with(in_maintenance, &GuardView::has_primary, false), true, standby},
         {"the member has just started", kJustStarted, false, none},
         {"the right to write has ended", silent_for(kWriteMandateUs), false, none},
         {"a standby's member is cut off", silent_for(kWriteMandateUs, NamedNode::other), false, none},
