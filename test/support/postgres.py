@@ -321,6 +321,8 @@ class PostgresCluster:
         # What PostgreSQL 13 does not have, and is easily taken for granted.
         statements.append("DELETE FROM pg_operator WHERE 'pg_lsn'::regtype IN (oprleft, oprright) AND "
                           "'numeric'::regtype IN (oprleft, oprright)")  # fmt: skip
+        # Otherwise some later read marks the dead index entries, and a primary that should be idle writes WAL.
+        statements.append("VACUUM (INDEX_CLEANUP true) pg_operator")
         processes.run_as_server_user([postgres_program("postgres"), "--single", "-D", data, "-c", "password_encryption=scram-sha-256",
                                       "postgres"],
                                      input="\n".join(statements) + "\n")  # fmt: skip
