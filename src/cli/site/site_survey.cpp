@@ -231,6 +231,7 @@ Result<std::vector<ListedMachine>> survey_machines(bctl::ApiClient &api, const C
         machine.is_synchronous = node.member("synchronous").boolean() == true;
     }
     std::vector<ListedMachine> list;
+    list.reserve(machines.size());
     for (auto &[number, machine] : machines) {
         list.push_back(std::move(machine));
     }
