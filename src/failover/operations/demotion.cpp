@@ -334,10 +334,12 @@ Result<std::string> Demotion::restart_as_standby() {
     return received ? std::string() : last_byte_;
 }
 
-// A program of COPY runs in the data directory. SIGINT is a fast shutdown.
+// A program of COPY runs in the data directory. SIGINT is a fast shutdown, which sends SIGTERM to the program too. If
+// that ended the program, COPY would fail although the server stops.
 Result<std::string> Demotion::stop_until_boot() {
-    const Status begun = op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'read -r pid <postmaster.pid && "
-                                               "touch standby.signal && sync . && kill -INT $pid'");
+    const Status begun =
+        op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'trap \"\" TERM; read -r pid <postmaster.pid && "
+                              "touch standby.signal && sync . && kill -INT $pid'");
     // The server may end before it has answered.
     if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
         return begun.error();
