@@ -8,6 +8,8 @@
 #include "cli/setup/config_files.h"
 #include "cli/setup/failover_settings.h"
 #include "cli/setup/init_options.h"
+#include "cli/setup/init_report.h"
+#include "cli/setup/node_matching.h"
 #include "cli/setup/promoter.h"
 #include "cli/setup/roles.h"
 #include "cli/setup/server_info.h"
@@ -30,10 +32,8 @@
 #include <cctype>
 #include <cstdio>
 #include <cstring>
-#include <fcntl.h>
 #include <filesystem>
 #include <fmt/format.h>
-#include <map>
 #include <string>
 #include <unistd.h>
 #include <utility>
@@ -64,36 +64,6 @@ std::string configured_login(const ExistingConfig &existing) {
                : format_conninfo({{"host", hosts}, {"port", ports}, {"user", user}, {"password", password}});
 }
 
-std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
-
-// Returns advice on how to make an unreachable standby reachable.
-std::string unreachable_standby_hint(const UnreachableStandby &standby, const ServerAddress &primary) {
-    if (const auto admission = hba_advice(standby.address, standby.reason)) {
-        return fmt::format("{}\n    Then run \"pgbalancer init\" again", *admission);
-    }
-    if (find_sqlstate(standby.reason) == "28P01") {
-        return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
-    }
-    return fmt::format("{}. Give the standby's host and port: pgbalancer init postgresql://{},{}:PORT", standby.reason,
-                       name_of(primary), standby.address.host);
-}
-
-ServerAddress backend_address(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
-
-std::string recovery_hint(const Config &config, const BackendConfig &backend) {
-    return fmt::format(
-        "run \"bctl nodes recover {}\" to make it a standby{}", backend.id,
-        config.recovery_command.empty() ? ", after you set recovery_command (see \"Recovery\" in FAILOVER.md)" : "");
-}
-
-// Returns the configured node for this server, even under another host name, or null. Resolves host names.
-const BackendConfig *node_at(const Config &config, const ServerAddress &server) {
-    const auto found = std::ranges::find_if(config.backends, [&](const BackendConfig &backend) {
-        return is_same_server(server, backend_address(backend));
-    });
-    return found == config.backends.end() ? nullptr : &*found;
-}
-
 class InitCommand {
   public:
     InitCommand(InitOptions options, std::string config_file);
@@ -104,11 +74,6 @@ class InitCommand {
     std::string with_own_options(std::string_view text) const;
 
   private:
-    void add_done(const char *title, const std::string &text) { done_ += fmt::format("{:<10} {}\n", title, text); }
-    template <class... Args> void add_to_do(fmt::format_string<Args...> format, Args &&...args) {
-        to_do_ += "  - " + fmt::format(format, std::forward<Args>(args)...) + "\n";
-    }
-
     Status read_installation();
     Status examine_cluster();
     Status use_named_servers();
@@ -118,8 +83,6 @@ class InitCommand {
     Status confirm_failover() const;
     Status create_roles();
     Status record_own_part();
-    void match_configured_nodes();
-    void find_standbys();
     void report_members();
     void name_primary();
     void report_failover();
@@ -127,15 +90,10 @@ class InitCommand {
     Status load_draft();
     Status write_files();
     Status write_password_files();
-    const UnreachableServer *find_unreachable(const ServerAddress &server) const;
-    void check_logins();
     Status check_operations();
-    void report_unreachable_servers();
-    void report_remaining_work();
-    void report_unreadable_files();
     void report_hosted_limits();
+    void report_setup_problems();
     std::vector<ConfigSection> sections() const;
-    Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
     bool may_create_superuser() const;
     bool declines_failover() const { return options_.no_failover || !other_promoter_.empty(); }
     bool wants_failover() const;
@@ -158,12 +116,11 @@ class InitCommand {
     std::string login_database_; // the database that the user's login names
     std::string first_client_;   // name of the user that this run of init has added to pool_passwd
     bool wants_channel_binding_ = false;
-    std::string new_roles_;    // describes the created roles, for the report
-    std::string discovery_;    // the new backend_discovery value, if the nodes are to be discovered
-    std::string text_;         // the text of the new configuration file
-    Config config_;            // the new configuration, including the nodes that were found
-    std::string done_;         // the report's lines about what was found and done
-    std::string to_do_;        // the report's lines about what the operator still has to decide or fix
+    std::string new_roles_; // describes the created roles, for the report
+    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;      // the text of the new configuration file
+    Config config_;         // the new configuration, including the nodes that were found
+    InitReport report_;
     unsigned prevented_ = 0;   // the Hindrance bits of the operations that check_operations() has found impossible
     bool has_checked_ = false; // prevented_ is known
     bool started_ = false;
@@ -206,8 +163,8 @@ Status InitCommand::run() {
             report_failover();
             printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
                    role_script(required_roles(config_, own_)).c_str());
-            add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" to find the "
-                      "standbys and start pgbalancer");
+            report_.add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" to find the "
+                              "standbys and start pgbalancer");
         }
         return written;
     }
@@ -218,7 +175,7 @@ Status InitCommand::run() {
         return recorded;
     }
     if (!cluster_.is_hosted) { // a provider's own addresses are unreachable, or change
-        find_standbys();
+        former_nodes_ = find_standbys(cluster_, existing_.config, config_, report_);
     }
     report_members();
     name_primary();
@@ -229,14 +186,15 @@ Status InitCommand::run() {
     if (Status written = write_files(); !written) {
         return written;
     }
-    check_logins();
+    report_failed_logins(cluster_, config_, report_);
     if (Status checked = check_operations(); !checked) {
         return checked;
     }
     report_failover();
-    report_unreachable_servers();
+    report_unreachable_servers(cluster_, config_, report_);
     report_hosted_limits();
-    report_remaining_work();
+    report_setup_problems();
+    report_remaining_work(cluster_, config_, owner_, report_);
     started_ = options_.start && start_or_reload(config_, starter_);
     return started_ || !options_.start ? Status(Ok{}) : Error{"pgbalancer was set up, but could not be started"};
 }
@@ -272,7 +230,7 @@ std::string InitCommand::with_own_options(std::string_view text) const {
 
 void InitCommand::print_report() const {
     FILE *out = options_.print_sql ? stderr : stdout;
-    fputs(with_own_options(done_).c_str(), out);
+    fputs(with_own_options(report_.done).c_str(), out);
     if (started_ && !first_client_.empty()) {
         fprintf(out, "\nConnect with the same password:\n\n    psql -h localhost -p %u -U %s %s\n",
                 static_cast<unsigned>(config_.port), first_client_.c_str(), login_database_.c_str());
@@ -282,8 +240,8 @@ void InitCommand::print_report() const {
                 "    psql -h localhost -p %u -U USER DATABASE\n",
                 static_cast<unsigned>(config_.port));
     }
-    if (!to_do_.empty()) {
-        fprintf(out, "\nStill to do:\n%s", with_own_options(to_do_).c_str());
+    if (!report_.to_do.empty()) {
+        fprintf(out, "\nStill to do:\n%s", with_own_options(report_.to_do).c_str());
     }
 }
 
@@ -320,7 +278,8 @@ Status InitCommand::examine_cluster() {
     }
     tls_ = login.tls();
     if (login.bypasses_pooler()) {
-        add_done("Note", "pgbalancer connects to the server, not to the provider's pooler: \"-pooler\" was removed");
+        report_.add_done("Note",
+                         "pgbalancer connects to the server, not to the provider's pooler: \"-pooler\" was removed");
     }
     if (cluster_.is_hosted) {
         login_password_ = login.accepted_password();
@@ -376,10 +335,12 @@ Status InitCommand::choose_promoter() {
     own_.user = existing_.sets("health_check_password") ? own_.user : free_role_name(cluster_.primary, own_.user);
     if (!options_.no_failover) {
         other_promoter_ = others.front().description;
-        add_done("Failover", fmt::format("off here, because {} promotes this cluster's standbys.", other_promoter_));
-        add_done("", "Two pgbalancers could promote different standbys, unless they are one group.");
-        add_done("", "To form a group, see CLUSTER.md or WATCHDOG.md.");
-        add_done("", "If that pgbalancer is gone for good, run \"pgbalancer init --take-over\" as a superuser.");
+        report_.add_done("Failover",
+                         fmt::format("off here, because {} promotes this cluster's standbys.", other_promoter_));
+        report_.add_done("", "Two pgbalancers could promote different standbys, unless they are one group.");
+        report_.add_done("", "To form a group, see CLUSTER.md or WATCHDOG.md.");
+        report_.add_done("",
+                         "If that pgbalancer is gone for good, run \"pgbalancer init --take-over\" as a superuser.");
     }
     return Ok{};
 }
@@ -588,7 +549,7 @@ Status InitCommand::create_roles() {
         }
         const char *hint =
             "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
-        return make_error("could not create the roles on {}: {}{}", name_of(primary), made.error().message,
+        return make_error("could not create the roles on {}: {}{}", name_of_server(primary), made.error().message,
                           may_create_superuser() ? "" : hint);
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
@@ -601,87 +562,15 @@ Status InitCommand::create_roles() {
     return Ok{};
 }
 
-Result<BlockingConnection> InitCommand::connect_as_admin(const ServerAddress &server) const {
-    BackendConfig backend = config_.backends.front();
-    backend.hostname = server.host;
-    backend.port = server.port;
-    LoginAttempt attempt = log_in(backend, admin_login(config_), kInitLoginTimeout);
-    return attempt.problem.empty()
-               ? Result<BlockingConnection>(BlockingConnection(std::move(attempt.connection), server))
-               : Error{classify_login_failure(attempt.problem, attempt.needs_password).reason};
-}
-
-// Matches the configured nodes with the servers that were found, which the configuration may know by other names.
-void InitCommand::match_configured_nodes() {
-    std::map<std::string, const BackendConfig *> known; // keyed by ServerInfo::instance
-    for (const BackendConfig &backend : existing_.config.backends) {
-        const ServerAddress address = backend_address(backend);
-        const auto link =
-            find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<BlockingConnection>(Error{});
-        const auto server_info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
-        if (!server_info) {
-            continue;
-        }
-        const auto [first, is_first] = known.emplace(server_info->instance, &backend);
-        const auto member = std::ranges::find(cluster_.members, server_info->instance, &ServerInfo::instance);
-        if (!is_first) {
-            add_to_do("{} is the same server as {}: remove one of them from {}", configured_node_label(backend),
-                      configured_node_label(*first->second), config_file_);
-        } else if (member != cluster_.members.end()) {
-            member->address = address;
-        } else if (server_info->cluster == cluster_.members.front().cluster && server_info->in_recovery) {
-            cluster_.members.push_back(*server_info);
-        } else if (std::ranges::find(cluster_.former, server_info->instance, &ServerInfo::instance) ==
-                   cluster_.former.end()) {
-            add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
-                      name_of(cluster_.members.front().address), recovery_hint(config_, backend));
-            if (server_info->cluster == cluster_.members.front().cluster) {
-                former_nodes_.push_back(*server_info);
-            }
-        }
-    }
-    for (const ServerInfo &former : cluster_.former) {
-        const std::string primary = name_of(cluster_.members.front().address);
-        if (const BackendConfig *node = node_at(existing_.config, former.address)) {
-            former_nodes_.emplace_back(former).address = backend_address(*node);
-            add_to_do("{} is an old primary that has been replaced by {}: {}", configured_node_label(*node), primary,
-                      recovery_hint(config_, *node));
-        } else {
-            add_to_do("{} is an old primary that has been replaced by {}, so it was not added. Make the old primary a "
-                      "standby, then run \"pgbalancer init\" again",
-                      name_of(former.address), primary);
-        }
-    }
-}
-
-const UnreachableServer *InitCommand::find_unreachable(const ServerAddress &server) const {
-    const auto found = std::ranges::find(cluster_.unreachable, server, &UnreachableServer::address);
-    return found == cluster_.unreachable.end() ? nullptr : &*found;
-}
-
-void InitCommand::find_standbys() {
-    match_configured_nodes();
-    MemberSearchResult found = find_members(std::move(cluster_.members),
-                                            [this](const ServerAddress &server) { return connect_as_admin(server); });
-    cluster_.members = std::move(found.members);
-    for (const UnreachableStandby &standby : found.unreachable) {
-        add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.address.host,
-                  unreachable_standby_hint(standby, cluster_.members.front().address));
-    }
-    for (ServerInfo &member : cluster_.members) {
-        member.address =
-            node_at(existing_.config, member.address) == nullptr ? fastest_address(member) : member.address;
-    }
-}
-
 void InitCommand::report_members() {
     for (const ServerInfo &member : cluster_.members) {
         const bool is_first = &member == &cluster_.members.front();
-        add_done(is_first ? "Primary" : "Standby",
-                 name_of(member.address) + (is_first || member.in_recovery ? "" : " (leads to a primary at present)"));
+        report_.add_done(is_first ? "Primary" : "Standby",
+                         name_of_server(member.address) +
+                             (is_first || member.in_recovery ? "" : " (leads to a primary at present)"));
     }
     if (!new_roles_.empty()) {
-        add_done("Roles", new_roles_);
+        report_.add_done("Roles", new_roles_);
     }
 }
 
@@ -693,29 +582,30 @@ void InitCommand::name_primary() {
     }
     primary.application_name = choose_primary_name(cluster_.members, cluster_.unreachable.empty());
     if (!primary.application_name.empty()) {
-        add_done("Name", fmt::format("as a standby, the primary will be called \"{}\" (backend_application_name)",
+        report_.add_done("Name",
+                         fmt::format("as a standby, the primary will be called \"{}\" (backend_application_name)",
                                      visible(primary.application_name)));
     }
 }
 
 void InitCommand::report_failover() {
     if (promotes_standbys(config_) && (prevented_ & kHindersEveryFailover) != 0) {
-        add_done("Failover", "on, but no standby would be promoted at present; see below.");
-        add_done("", "If the primary fails, clients cannot write until it returns or you promote a standby.");
+        report_.add_done("Failover", "on, but no standby would be promoted at present; see below.");
+        report_.add_done("", "If the primary fails, clients cannot write until it returns or you promote a standby.");
     } else if (promotes_standbys(config_)) {
-        add_done("Failover", "on. To turn it off, run this command again with --no-failover.");
+        report_.add_done("Failover", "on. To turn it off, run this command again with --no-failover.");
         for (const std::string &sentence : automatic_actions(config_)) {
-            add_done("", sentence);
+            report_.add_done("", sentence);
         }
         if (config_.synchronous_mode == SynchronousMode::off) {
-            add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
+            report_.add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
         }
         if (!config_.use_slots) {
-            add_done("", "To keep WAL for a standby that is away, run it again with --use-slots.");
+            report_.add_done("", "To keep WAL for a standby that is away, run it again with --use-slots.");
         }
     } else if (cluster_.manager.empty() && other_promoter_.empty()) {
-        add_done("Failover", wants_failover() ? "off, because there is no standby to promote"
-                                              : "off: pgbalancer never promotes a standby by itself");
+        report_.add_done("Failover", wants_failover() ? "off, because there is no standby to promote"
+                                                      : "off: pgbalancer never promotes a standby by itself");
     }
 }
 
@@ -730,55 +620,30 @@ void InitCommand::detect_cluster_manager() {
         }
         discovery_ = find_patroni(hosts);
     }
-    add_done("Managed by", fmt::format("{}: pgbalancer uses the primary that {} chooses, and never promotes a standby",
-                                       cluster_.manager, cluster_.is_hosted ? cluster_.manager : "this tool"));
+    report_.add_done("Managed by",
+                     fmt::format("{}: pgbalancer uses the primary that {} chooses, and never promotes a standby",
+                                 cluster_.manager, cluster_.is_hosted ? cluster_.manager : "this tool"));
     if (cluster_.manager == "Patroni" && discovery_.empty() && !existing_.sets("backend_discovery")) {
-        add_to_do(
+        report_.add_to_do(
             "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
             "{} and remove the servers there, so that pgbalancer follows Patroni without delay",
             config_file_);
     }
 }
 
-void InitCommand::check_logins() {
-    for (const BackendConfig &backend : config_.backends) {
-        const ServerAddress server = backend_address(backend);
-        const UnreachableServer *unreachable = find_unreachable(server);
-        for (const RequiredLogin &needed : required_logins(config_, backend)) {
-            const LoginTestResult result =
-                unreachable != nullptr ? LoginTestResult{.reason = unreachable->reason, .accepts_no_logins = true}
-                                       : try_login(config_, backend, needed, kInitLoginTimeout);
-            if (result.verdict == LoginVerdict::accepted) {
-                continue;
-            }
-            if (result.accepts_no_logins) {
-                add_to_do("{} cannot be reached: {}\n    pgbalancer runs without this node, and uses the node when it "
-                          "answers as a standby",
-                          configured_node_label(backend), result.reason);
-                break;
-            }
-            const auto admission = hba_advice(server, result.reason);
-            add_to_do("{} failed the login test for role {}: {}", name_of(server), needed.login.user,
-                      admission.value_or(result.reason));
-            if (admission) {
-                break; // the same advice would apply to the other roles
-            }
-        }
-    }
-}
-
 // Afterwards, the file has auto_recovery only if a recovery would work.
 Status InitCommand::check_operations() {
     if (wants_commands() && !existing_.sets("recovery_command") && config_.recovery_command.empty()) {
-        add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
-                  "\n    Install the program, and run \"pgbalancer init\" again",
-                  server_program_path());
+        report_.add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
+                          "\n    Install the program, and run \"pgbalancer init\" again",
+                          server_program_path());
     }
     Config reachable = config_; // skip unreachable servers, to avoid waiting for them again
-    std::erase_if(reachable.backends,
-                  [&](const BackendConfig &node) { return find_unreachable(backend_address(node)) != nullptr; });
+    std::erase_if(reachable.backends, [&](const BackendConfig &node) {
+        return cluster_.find_unreachable(backend_address(node)) != nullptr;
+    });
     for (const ClusterFinding &finding : check_cluster_as(owner_, reachable)) {
-        add_to_do("{}", finding.text);
+        report_.add_to_do("{}", finding.text);
         prevented_ |= finding.prevents;
     }
     has_checked_ = true;
@@ -787,68 +652,44 @@ Status InitCommand::check_operations() {
         return drafted;
     }
     for (const std::string &advice : failover_advice(config_, load_config_text(text_, config_file_).sources)) {
-        add_to_do("{}", advice);
+        report_.add_to_do("{}", advice);
     }
     if (text_ != written && written == stored_text_) {
-        add_done("Written", config_file_);
+        report_.add_done("Written", config_file_);
     }
     return text_ == written ? Status(Ok{}) : write_for_service(config_file_, text_, owner_, FileAccess::read);
 }
 
-// Reports the servers that were named, but were not added to the configuration because they did not answer.
-void InitCommand::report_unreachable_servers() {
-    for (const UnreachableServer &unreachable : cluster_.unreachable) {
-        // A provider's names may share their addresses.
-        const bool is_node = cluster_.is_hosted
-                                 ? std::ranges::count(config_.backends, unreachable.address, backend_address) > 0
-                                 : node_at(config_, unreachable.address) != nullptr;
-        if (!is_node) {
-            add_to_do(
-                "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
-                name_of(unreachable.address), unreachable.reason);
-        }
-    }
-}
-
 void InitCommand::report_hosted_limits() {
     if (!first_client_.empty()) {
-        add_to_do(
+        report_.add_to_do(
             "pgbalancer cannot fetch passwords from these servers. To admit another user, run \"pgbalancer passwd "
             "--plain USER\", then \"pgbalancer reload\"");
     }
     if (cluster_.provider_is_assumed) {
-        add_to_do("a provider is assumed, because {} is no superuser. For automatic failover, if you run these servers "
-                  "yourself, remove DISALLOW_TO_FAILOVER from {} and run \"pgbalancer init\" as a superuser",
-                  cluster_.primary.user(), config_file_);
+        report_.add_to_do(
+            "a provider is assumed, because {} is no superuser. For automatic failover, if you run these servers "
+            "yourself, remove DISALLOW_TO_FAILOVER from {} and run \"pgbalancer init\" as a superuser",
+            cluster_.primary.user(), config_file_);
     }
     if (wants_channel_binding_ && config_.backends.front().sslmode != SslMode::verify_full) {
-        add_to_do("pgbalancer does not use channel binding at the servers. To verify them, set backend_sslmode = "
-                  "verify-full and backend_ssl_ca_cert in {}",
-                  config_file_);
+        report_.add_to_do(
+            "pgbalancer does not use channel binding at the servers. To verify them, set backend_sslmode = "
+            "verify-full and backend_ssl_ca_cert in {}",
+            config_file_);
     }
     if (cluster_.refuses_functions && config_.sleep_after_idle == 0s) {
-        add_to_do("if the servers sleep when unused, as with Aurora Serverless, set sleep_after_idle = 60 in {}; "
-                  "otherwise pgbalancer's checks keep them awake",
-                  config_file_);
+        report_.add_to_do(
+            "if the servers sleep when unused, as with Aurora Serverless, set sleep_after_idle = 60 in {}; "
+            "otherwise pgbalancer's checks keep them awake",
+            config_file_);
     }
 }
 
-void InitCommand::report_remaining_work() {
-    report_unreadable_files();
-    {
-        const ScopedAccount as_service(owner_.user, owner_.group);
-        for (const std::string &problem : find_setup_problems(config_)) {
-            add_to_do("{}", problem);
-        }
-    }
-    if (!cluster_.without_password.empty()) {
-        add_to_do("these roles have no password, so they cannot log in through pgbalancer: {}",
-                  fmt::join(cluster_.without_password, ", "));
-    }
-    if (std::ranges::all_of(config_.listen_addresses, is_local_host)) {
-        add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and run \"pgbalancer "
-                  "upgrade --renew\"",
-                  config_file_);
+void InitCommand::report_setup_problems() {
+    const ScopedAccount as_service(owner_.user, owner_.group);
+    for (const std::string &problem : find_setup_problems(config_)) {
+        report_.add_to_do("{}", problem);
     }
 }
 
@@ -859,7 +700,7 @@ Status InitCommand::write_files() {
     if (Status written = write_password_files(); !written || text_ == stored_text_) {
         return written;
     }
-    add_done("Written", config_file_);
+    report_.add_done("Written", config_file_);
     return write_for_service(config_file_, text_, owner_, FileAccess::read);
 }
 
@@ -871,8 +712,8 @@ Status InitCommand::write_password_files() {
             if (auto with_user = with_password_entry(text.view(), user, PlainSecret{login_password_})) {
                 text = std::move(*with_user);
                 first_client_ = user;
-                add_done("Written",
-                         fmt::format("{}, with the password of {} in clear text", config_.pool_passwd, user));
+                report_.add_done("Written",
+                                 fmt::format("{}, with the password of {} in clear text", config_.pool_passwd, user));
             }
         }
         if (Status written = write_for_service(config_.pool_passwd, text.view(), owner_, FileAccess::write); !written) {
@@ -886,20 +727,8 @@ Status InitCommand::write_password_files() {
     if (!login) {
         return login.error();
     }
-    add_done("REST API", *login);
+    report_.add_done("REST API", *login);
     return Ok{};
-}
-
-// Reports the TLS files for server connections that the service's account cannot read.
-void InitCommand::report_unreadable_files() {
-    for (const std::string *path :
-         {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {
-        const ScopedAccount borrowed(owner_.user, owner_.group);
-        if (borrowed && !path->empty() && *path != kSystemAuthorities &&
-            faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
-            add_to_do("the service runs as {}, and that account cannot read {}", owner_.name, *path);
-        }
-    }
 }
 
 } // namespace

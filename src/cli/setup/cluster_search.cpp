@@ -27,10 +27,6 @@ constexpr uint16_t kPostgresPort = 5432;
 constexpr unsigned kPatroniPort = 8008;
 constexpr long kPatroniTimeoutSeconds = 2;
 
-std::string name_of_server(const ServerAddress &server) {
-    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
-}
-
 // Whether a login that is no superuser can create the function for auth_query. Cloud SQL can grant access to pg_authid.
 bool may_share_passwords(const InspectedCluster &cluster) {
     const auto rows = cluster.primary.query(
@@ -326,6 +322,15 @@ bool patroni_answers(const std::string &url) {
 }
 
 } // namespace
+
+std::string name_of_server(const ServerAddress &server) {
+    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
+}
+
+const UnreachableServer *InspectedCluster::find_unreachable(const ServerAddress &server) const {
+    const auto found = std::ranges::find(unreachable, server, &UnreachableServer::address);
+    return found == unreachable.end() ? nullptr : &*found;
+}
 
 Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config) {
     for (bool has_waited = false;; has_waited = true) {

@@ -33,7 +33,11 @@ struct InspectedCluster {
     bool refuses_functions = false;   // see pgclient/optional_functions.h
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
     std::vector<std::string> without_password; // up to ten roles that may log in but have no password
+
+    const UnreachableServer *find_unreachable(const ServerAddress &server) const; // null if it has answered
 };
+
+std::string name_of_server(const ServerAddress &server); // for messages
 
 // Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
 // not, if the configured servers show a later failover. Waits for servers that may be waking up.
