@@ -18,7 +18,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from support import processes
+from support import crashes, processes
 from support.examples import code_blocks, translated
 from support.lab import namespaces
 from support.paths import ROOT, pgbalancer_binary, postgres_bindir, postgres_major, postgres_program
@@ -215,7 +215,9 @@ class Site:
             yield machine
         finally:
             print(machine.attempt("tail -n 40 /var/lib/pgbalancer/*.log /var/log/postgresql/*").stdout)  # shown after a failure
+            crashed = crashes.in_text(machine.attempt("cat /var/lib/pgbalancer/*.log").stdout)
             machine.stop()
+        assert not crashed, "a process of pgbalancer has crashed"
 
 
 def install_postgres(machine: Machine) -> None:
