@@ -19,7 +19,7 @@ struct OtherPromoter {
 };
 
 // For a pgbalancer that is about to become a promoter. Returns the others, the running ones first. `own` has no nodes
-// if the installation is new. Leaves out a recorded promoter on this machine whose configuration file is gone.
+// if the installation is new. A promoter on this machine is left out if its configuration file is gone.
 std::vector<OtherPromoter> find_other_promoters(const BlockingConnection &primary, const Config &own);
 // For --take-over: fails if one of those is running.
 Status check_no_promoter_runs(const BlockingConnection &primary, const Config &own);

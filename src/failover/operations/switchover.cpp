@@ -107,8 +107,8 @@ class Switchover {
 
     // Waits until the successor has replayed the WAL written so far. A long read there can block the replay.
     Status await_replay() {
-        // The position may lie within a record, whose rest a quiet primary keeps in memory. The commit of a transaction
-        // with an XID makes the WAL writer flush it.
+        // The position may lie within a record, and a quiet primary keeps the rest of that record in memory. The commit
+        // of a transaction with an XID makes the WAL writer flush it.
         const auto written =
             op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn() FROM pg_catalog.txid_current()");
         if (!written) {

@@ -1,7 +1,7 @@
 // guard_policy.h: the decisions of guard_primary, which keeps two servers from accepting writes, even from direct
 // connections. Pure. Times are microseconds of this machine's CLOCK_MONOTONIC.
 //
-// A member's *own server* is the node whose backend_memberN names that member. The *named* node is the one that the
+// If backend_memberN names a member, node N is that member's *own server*. The *named* node is the one that the
 // members have agreed to promote in a failover, or else their primary. To *fence* is to stop the own server at once,
 // unless it is a standby. A fence also stops a server that has been permitted to start, and does not run yet.
 //
@@ -10,7 +10,7 @@
 // A new site has named no node yet, and lets its server start. In maintenance mode, an administrator may also start
 // another server while the primary is down, as a restore needs. That server is fenced if the primary returns.
 //
-// Fencing. A member whose server has been named fences it
+// Fencing. Once the own server has been named, its member fences it
 // a) as soon as another node is named. During a failover, the member reports no further revision of the agreed state as
 //    applied until the fence has succeeded; and
 // b) kFenceGraceUs after its right to write has ended, if the others could fail over without it.
