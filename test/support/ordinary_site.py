@@ -167,11 +167,15 @@ class Application:
 
 
 def procedures() -> dict[str, list[str]]:
-    """The commands under each heading of MAINTENANCE.md that has some. An indented line continues a command."""
+    """The commands under each heading of MAINTENANCE.md that has some. An indented line continues a command.
+
+    Leaves out the procedures for a site of CLUSTER.md, which test/system/machines runs.
+    """
     found = {}
     for section in (ROOT / "doc" / "MAINTENANCE.md").read_text().split("\n## ")[1:]:
-        if blocks := re.findall(r"```sh\n(.*?) *```", section, re.S):
-            found[section.splitlines()[0]] = re.split(r"\n+(?=\S)", "".join(map(textwrap.dedent, blocks)).strip())
+        heading, blocks = section.splitlines()[0], re.findall(r"```sh\n(.*?) *```", section, re.S)
+        if blocks and not heading.endswith("of a site"):
+            found[heading] = re.split(r"\n+(?=\S)", "".join(map(textwrap.dedent, blocks)).strip())
     return found
 
 

@@ -57,10 +57,7 @@ class Machine:
         self.number = NAMES.index(name)
         self.address = address_of(name)
         self.full_name = f"{name}.example.com"
-        self.version = next((image / "usr/lib/postgresql").iterdir()).name
-        self.postgres_unit = f"postgresql@{self.version}-main.service"
-        self.data_directory = f"/var/lib/postgresql/{self.version}/main"
-        self.config_directory = f"/etc/postgresql/{self.version}/main"
+        self.use_version(next((image / "usr/lib/postgresql").iterdir()).name)
         self.network: Namespace | None = None
         self._image = image
         self._package = package
@@ -74,6 +71,13 @@ class Machine:
 
     def __repr__(self) -> str:
         return self.name
+
+    def use_version(self, version: str) -> None:
+        """From now on, the machine's server is the cluster `main` of this major version."""
+        self.version = version
+        self.postgres_unit = f"postgresql@{version}-main.service"
+        self.data_directory = f"/var/lib/postgresql/{version}/main"
+        self.config_directory = f"/etc/postgresql/{version}/main"
 
     # Commands and files
 
