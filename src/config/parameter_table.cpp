@@ -899,7 +899,9 @@ constexpr Parameter kTable[] = {
      "If empty, pgbalancer copies another standby's replication user. If there is none, it uses cluster_admin_user."},
     {"replication_password", failover, TextType{&Config::replication_password, TextKind::secret}, kGuardedReload,
      "Password of replication_user.",
-     "pgbalancer writes this password into the standby's primary_conninfo."},
+     "pgbalancer writes this password into a new standby's primary_conninfo. Once the role has this password, it also replaces "
+     "another password in each primary_conninfo with that user. This needs automatic failover without follow_primary_command, "
+     "and a superuser as cluster_admin_user."},
     {"use_slots", failover, BoolType{&Config::use_slots}, kReload,
      "Keeps WAL for each node in a replication slot, which follows promotions.",
      "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "

@@ -1,8 +1,10 @@
-// following.cpp: makes standbys receive WAL from a new primary, and finds the login for that.
+// following.cpp: makes standbys receive WAL from a new primary, and finds and updates the login for that.
 #include "common/log.h"
+#include "common/passwords.h"
 #include "common/text.h"
 #include "failover/commands.h"
 #include "failover/commit_holders.h"
+#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 #include "pgclient/server_text.h"
 
@@ -32,7 +34,89 @@ void set_option(ConninfoOptions &options, const std::string &keyword, const std:
     }
 }
 
+// For rounds, which must not change a server once an operation has begun. `what` is for the log.
+Status change_conninfo(RunningOperation &op, int node, const ConninfoOptions &options, std::string_view what) {
+    if (op.reporter.must_stop() || !op.leads()) {
+        return Ok{};
+    }
+    if (Status set = op.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(format_conninfo(options)));
+        !set) {
+        return set;
+    }
+    log_at(LogLevel::notice, "{}: {}", op.name(node), what);
+    return op.execute(node, "SELECT pg_catalog.pg_reload_conf()");
+}
+
+// Returns true if replication_password is the role's password on the primary.
+Result<bool> role_has_replication_password(RunningOperation &op) {
+    const std::string &user = op.config.replication_user;
+    const std::string &password = op.config.replication_password;
+    const auto row = op.query_row(
+        op.operation.node,
+        fmt::format("SELECT (SELECT rolpassword FROM pg_catalog.pg_authid WHERE rolname = {})", sql_literal(user)));
+    if (!row) {
+        return row.error();
+    }
+    const auto secret = parse_secret(row->front());
+    if (const auto *verifier = secret ? std::get_if<ScramVerifier>(&*secret) : nullptr) {
+        return constant_time_equal(derive_scram_keys(password, verifier->salt, verifier->iterations).stored_key,
+                                   verifier->stored_key);
+    }
+    const auto hash = md5_hex(password, user);
+    return hash && row->front() == fmt::format("md5{}", hash->view());
+}
+
 } // namespace
+
+Status name_standby(RunningOperation &op, int node) {
+    auto options = conninfo_at(op, node);
+    if (!options) {
+        return options.error();
+    }
+    if (options->empty() ||
+        std::ranges::count(*options, std::string("application_name"), &ConninfoOption::keyword) > 0) {
+        return Ok{};
+    }
+    const std::string &name = op.backend(node).application_name;
+    set_option(*options, "application_name", name);
+    return change_conninfo(op, node, *options,
+                           fmt::format("set the application_name in primary_conninfo to \"{}\"", name));
+}
+
+Status pass_on_replication_password(RunningOperation &op) {
+    const Config &config = op.config;
+    std::vector<int> nodes;
+    for (int node = 0; passes_on_replication_password(config) && node < op.node_count(); node++) {
+        const NodeSnapshot seen = op.snapshot(node);
+        if (seen.status != NodeStatus::removed && seen.status != NodeStatus::down && !seen.many_servers &&
+            seen.fault != NodeFault::other_cluster) {
+            nodes.push_back(node);
+        }
+    }
+    // For the last condition, see Disconnection.
+    const auto statement = [](int) {
+        return "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'primary_conninfo' AND "
+               "source <> 'command line' AND setting !~ '/disconnected-by-pgbalancer'";
+    };
+    Status result = Ok{};
+    for (const ServerQuery &query : op.query_nodes(nodes, statement, kStatementTime)) {
+        const bool has_row = query.answer && !query.answer->empty() && !query.answer->front().empty();
+        auto options = parse_conninfo(has_row ? query.answer->front().front() : "");
+        const std::string password = options ? option_value(*options, "password") : "";
+        if (password.empty() || password == config.replication_password ||
+            option_value(*options, "user") != config.replication_user) {
+            continue;
+        }
+        if (const auto is_valid = role_has_replication_password(op); !is_valid || !*is_valid) {
+            return is_valid ? result : is_valid.error();
+        }
+        set_option(*options, "password", config.replication_password);
+        const Status changed =
+            change_conninfo(op, query.node, *options, "wrote replication_password into primary_conninfo");
+        result = result ? changed : result;
+    }
+    return result;
+}
 
 Result<std::string> replication_login(RunningOperation &op, int node, int source) {
     auto own = conninfo_at(op, node);

@@ -4,7 +4,6 @@
 #include "common/text.h"
 #include "failover/conditions.h"
 #include "failover/operations/steps.h"
-#include "pgclient/conninfo.h"
 
 #include <algorithm>
 #include <map>
@@ -240,31 +239,6 @@ class NodeSlots {
     SlotRound result_ = SlotRound::settled;
 };
 
-// Adds backend_application_nameN to the standby's primary_conninfo, unless that has a name by now.
-Status name_standby(RunningOperation &op, int node) {
-    const auto row = op.query_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')");
-    if (!row) {
-        return row.error();
-    }
-    auto options = parse_conninfo(row->front());
-    if (!options) {
-        return options.error();
-    }
-    if (options->empty() ||
-        std::ranges::count(*options, std::string("application_name"), &ConninfoOption::keyword) > 0 ||
-        op.reporter.must_stop() || !op.leads()) {
-        return Ok{};
-    }
-    const std::string &name = op.backend(node).application_name;
-    options->push_back({.keyword = "application_name", .value = name});
-    if (Status set = op.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(format_conninfo(*options)));
-        !set) {
-        return set;
-    }
-    log_at(LogLevel::notice, "{}: set the application_name in primary_conninfo to \"{}\"", op.name(node), name);
-    return op.execute(node, "SELECT pg_catalog.pg_reload_conf()");
-}
-
 } // namespace
 
 SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_slots) {
@@ -277,6 +251,10 @@ SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_
             log_at(error_level, "synchronous_mode could not name a standby: {}", named.error().message);
             result = SlotRound::failed;
         }
+    }
+    if (const Status passed = pass_on_replication_password(op); !passed) {
+        log_at(error_level, "could not write replication_password into primary_conninfo: {}", passed.error().message);
+        result = SlotRound::failed;
     }
     return result;
 }

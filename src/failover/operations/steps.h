@@ -175,6 +175,12 @@ bool receives_from(RunningOperation &op, int node, int primary);
 //   - the source's as it is, with a warning if it holds the password of cluster_admin_user.
 Result<std::string> replication_login(RunningOperation &op, int node, int source);
 
+// For a round: adds backend_application_nameN to the standby's primary_conninfo, unless that has a name by now.
+Status name_standby(RunningOperation &op, int node);
+// For a round: replaces another password of replication_user in each server's primary_conninfo. The primary is
+// included, because it uses that login after a switchover. Does nothing until the role has replication_password.
+Status pass_on_replication_password(RunningOperation &op);
+
 // ---- restore_command.cpp: a restore_command that hangs, for example when the archive's machine is lost ----
 
 // While the command runs, the standby neither leaves recovery nor connects to a primary, and it reads no configuration.

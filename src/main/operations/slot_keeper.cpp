@@ -17,7 +17,8 @@ constexpr std::chrono::seconds kSlotPeriodAfterNews{1};
 
 void SlotKeeper::check(bool may_run) {
     nodes_.note_slots(nodes_.has_slots() || keeps_node_slots(config_));
-    const bool is_needed = nodes_.has_slots() || config_.synchronous_mode != SynchronousMode::off;
+    const bool is_regular = nodes_.has_slots() || passes_on_replication_password(config_);
+    const bool is_needed = is_regular || config_.synchronous_mode != SynchronousMode::off;
     if (!is_needed || !may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
         control_.reset();
@@ -29,7 +30,7 @@ void SlotKeeper::check(bool may_run) {
     }
     began_ = monotonic_now();
     seen_event_ = shared_.last_event();
-    if (!nodes_.has_slots() && standbys_to_name(last_answers(shared_, config_)).empty()) {
+    if (!is_regular && standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
     if (const Status started = start(); !started) {

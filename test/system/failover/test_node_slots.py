@@ -167,6 +167,33 @@ def test_synchronous_mode_names_standbys_that_share_a_default_name(moving, guard
     assert await_outcome(balancer, "failover").startswith("succeeded")
 
 
+@pytest.mark.parametrize("encryption", ["scram-sha-256", pytest.param("md5", marks=pytest.mark.long)])
+def test_servers_get_a_changed_replication_password_once_the_role_has_it(moving, guard, encryption):
+    primary, standby, other = moving.nodes
+    primary.query("CREATE ROLE repl LOGIN REPLICATION PASSWORD 'old'; CREATE ROLE own LOGIN REPLICATION PASSWORD 'own'")
+    hba = primary.data / "pg_hba.conf"
+    hba.write_text("host replication repl,own all md5\n" + hba.read_text())
+    primary.reload()
+    address = f"host={primary.host} port={primary.port}"
+    configure(primary, "primary_conninfo", f"{address} user=repl password=old")  # as after a promotion
+    configure(standby, "primary_conninfo", f"{address} user=repl password=old application_name=server1")
+    configure(other, "primary_conninfo", f"{address} user=own password=own application_name=server2")
+
+    def passwords() -> list[str]:
+        return [re.search(r"password='?(\w+)", server.scalar("SHOW primary_conninfo"))[1] for server in moving.nodes]
+
+    configure(primary, "log_statement", "all")
+    guard(replication_user="repl", replication_password="new")
+    await_condition(lambda: primary.log_text().count("pg_authid WHERE rolname = ") >= 2, 30, "a round has ended")
+    assert passwords() == ["old", "old", "own"]
+
+    changed = primary.scalar("SELECT now()")
+    primary.query(f"SET password_encryption = '{encryption}'; ALTER ROLE repl PASSWORD 'new'")
+    reconnected = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' AND backend_start > %s"
+    await_condition(lambda: primary.query(reconnected, [changed]) == [("repl",)], 30)
+    assert passwords() == ["new", "new", "own"]
+
+
 def test_servers_without_a_limit_get_only_the_advice_to_set_one(moving, guard):
     limit_slots(moving, -1)
     advice = str(guard(use_slots="on").command("check", "--online"))

@@ -1,7 +1,6 @@
 """Members act on their own machine's server, and `pgbalancer remove` takes a machine out of the site."""
 
 import contextlib
-import re
 import socket
 import struct
 
@@ -105,16 +104,13 @@ def check_changing_the_passwords(site) -> None:
     """As in CLUSTER.md."""
     primary, *standbys = site
     primary.query("CREATE ROLE newcomer LOGIN PASSWORD 'secret'")
-    former = re.search(r"^replication_password = '(.+)'", primary.read(CONFIGURATION), re.MULTILINE)[1]
     names = "(health_check|auth|cluster_admin|replication)_password"
     on_each(site, lambda machine: machine.run(f"sed -i -E 's/^({names}) .*/\\1 = changed/' {CONFIGURATION}"))
     assert "on the primary's machine" in standbys[0].run("pgbalancer init", check=False).stderr
-    primary.run("pgbalancer init")
     changed = primary.query("SELECT now()")
+    primary.run("pgbalancer init")
     for standby in standbys:
         standby.run("bctl reload")
-        standby.run(f"sed -i -E 's/{former}/changed/' {standby.data_directory}/postgresql.auto.conf;"
-                    f"systemctl reload {standby.postgres_unit}")
     reconnected = f"SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND backend_start > '{changed}'"
     await_condition(lambda: primary.query(reconnected) == "2" and is_complete(site), 60)
     for machine in site:
