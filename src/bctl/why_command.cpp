@@ -26,7 +26,7 @@ std::string no_cause_text(Session &session) {
                        kNoCause);
 }
 
-// People get a paragraph for each cause, with the command on a line of its own so that they can copy it.
+// People get a paragraph for each cause, with the command on one line of its own so that they can copy it.
 CommandResult<std::string> causes_text(Session &session, const Json &causes) {
     std::string text;
     for (const Json &cause : causes.elements()) {
@@ -36,13 +36,14 @@ CommandResult<std::string> causes_text(Session &session, const Json &causes) {
         if (!sentence.string() || !advice.string() || (!command.string() && !command.is_null())) {
             return unexpected_response("a cause lacks its text");
         }
-        text += fmt::format("{}{}\n\n{}\n", text.empty() ? "" : "\n", terminal_safe(*sentence.string()),
-                            terminal_safe(*advice.string()));
+        text += folded(fmt::format("{}{}\n\n{}\n", text.empty() ? "" : "\n", terminal_safe(*sentence.string()),
+                                   terminal_safe(*advice.string())),
+                       session.style().width, 0);
         if (command.string()) {
             text += fmt::format("    {}\n", terminal_safe(*command.string()));
         }
     }
-    return text.empty() ? no_cause_text(session) : text;
+    return text.empty() ? folded(no_cause_text(session), session.style().width, 0) : text;
 }
 
 } // namespace
