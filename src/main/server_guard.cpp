@@ -36,7 +36,6 @@ constexpr std::string_view kStartDeclined = "1 no ";
 constexpr std::string_view kFencedLine = "the server was stopped";
 
 std::string guard_socket_path(const std::string &work_dir) { return work_dir + "/pgbalancer.guard"; }
-std::string pending_start_path(const std::string &work_dir) { return work_dir + "/pgbalancer.pending-start"; }
 
 // Lists all members. A witness connects to the servers too, because it votes on whether the primary is lost.
 std::string member_hosts(const Config &config) {

@@ -146,9 +146,28 @@ class Explainer : LockExplainer {
         }
     }
 
+    void explain_lost_majority(const LostMajority &lost) {
+        result_.is_planned = true; // the watchdog logs it
+        say(fmt::format("This pgbalancer has no majority since {}: it cannot reach {} {}.",
+                        span_text(facts_.primary.missing_ms), lost.missing.size() == 1 ? "member" : "members",
+                        fmt::join(lost.missing, ", ")),
+            "This pgbalancer cannot reach a majority of the pgbalancers.");
+        say(fmt::format("It refuses {}, and promotes no standby.", lost.serves_reads ? "writes" : "reads and writes"));
+        if (names_node(lost.guarded)) {
+            say(fmt::format("The guard keeps the server of node {} stopped until the majority is back.", lost.guarded),
+                "");
+        }
+        advise("Start the missing machines and their pgbalancers, or repair the network. If a majority runs elsewhere, "
+               "connect clients there. If the members are lost for good, see \"A majority is lost\" in WATCHDOG.md.",
+               "bctl watchdog members");
+    }
+
     void explain_missing_primary() {
         const MissingPrimary &primary = facts_.primary;
         result_.cause = WaitCause::no_primary;
+        if (primary.lost_majority) {
+            return explain_lost_majority(*primary.lost_majority);
+        }
         const HoldOwner &hold = primary.hold;
         const std::string why =
             !hold.text.view().empty()   ? std::string(hold.text.view())

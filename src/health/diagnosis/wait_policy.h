@@ -111,11 +111,18 @@ enum class QueueLimit : uint8_t {
     server,
 };
 
+struct LostMajority {
+    std::vector<std::string> missing = {}; // the voters that this pgbalancer cannot reach, such as "1 (db2)"
+    bool serves_reads = false;             // no_quorum_reads
+    NodeNumber guarded = kNoNodeNumber;    // this member's own server, if the guard keeps it stopped
+};
+
 struct MissingPrimary {
     int64_t missing_ms = 0;
     std::string activity = {}; // what will bring a primary back, such as "a failover is running"
     HoldOwner hold = {};       // set if the hold lasts; it then replaces `activity`
     bool is_isolated = false;
+    std::optional<LostMajority> lost_majority = {};
     NodeNumber node = kNoNodeNumber; // the last primary
     NodeStatus status = NodeStatus::down;
     int reached_by = -1;                  // number of another pgbalancer that reaches the last primary; -1 = none

@@ -3,10 +3,12 @@
 #include "common/clock.h"
 #include "config/pool_capacity.h"
 #include "failover/forecast.h"
+#include "failover/guard_policy.h"
 #include "health/diagnosis/lock_policy.h"
 
 #include <algorithm>
 #include <set>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -50,6 +52,24 @@ std::vector<AwaitedStandby> awaited_standbys(const SharedState &shared) {
              .server = {.id = known.id, .host = std::string(known.hostname.view()), .port = known.port}});
     }
     return standbys;
+}
+
+std::optional<LostMajority> find_lost_majority(const SharedState &shared, const Config &config) {
+    if (accepts_writes(shared)) {
+        return std::nullopt;
+    }
+    const WatchdogReport watchdog = read_watchdog(shared, config.use_watchdog);
+    LostMajority lost{.serves_reads = config.no_quorum_reads};
+    for (const PeerReport &peer : watchdog.peers) {
+        if (peer.view.voter && !peer.alive()) {
+            lost.missing.push_back(fmt::format("{} ({})", peer.number, peer.view.hostname.view()));
+        }
+    }
+    if (const int own = guarded_node(config);
+        own >= 0 && access(pending_start_path(config.work_dir).c_str(), F_OK) == 0) {
+        lost.guarded = config.backends[static_cast<size_t>(own)].id;
+    }
+    return watchdog.cut_off() && !lost.missing.empty() ? std::optional(lost) : std::nullopt;
 }
 
 } // namespace
@@ -386,7 +406,8 @@ void WaitWatch::publish() {
     const auto is_queued = [this](const Queue &queue) {
         return queue.limit == QueueLimit::primary && explain(queue).queued != 0;
     };
-    if ((logins_wait || hold_lasts) && std::ranges::none_of(queues_, is_queued)) {
+    if ((logins_wait || hold_lasts || find_lost_majority(shared_, config_)) &&
+        std::ranges::none_of(queues_, is_queued)) {
         causes.push_back(explain_without_pool());
     }
     for (const Queue &queue : queues_) {
@@ -638,7 +659,8 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
     return explain_wait(facts);
 }
 
-// For clients that have no pool because they have not authenticated, and for a lasting hold without any client.
+// For clients that have no pool because they have not authenticated, and for a lasting hold or a lost majority without
+// any client.
 WaitExplanation WaitWatch::explain_without_pool() const {
     const int64_t waited_ms = logins_wait_ms_ != 0 ? now_ms_ - logins_wait_ms_ : shared_.lasting_hold_us() / 1000;
     return explain_wait({.limit = QueueLimit::primary,
@@ -685,6 +707,7 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
                                                                        : "",
                            .hold = shared_.lasting_hold_us() != 0 ? shared_.hold_owner() : HoldOwner(),
                            .is_isolated = !accepts_writes(shared_),
+                           .lost_majority = find_lost_majority(shared_, config_),
                            .fails_over = forecast.succession.successor >= 0,
                            .can_restart = !config_.restart_command.empty()};
     NodeSnapshot node;

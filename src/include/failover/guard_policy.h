@@ -31,6 +31,7 @@
 #include "config/config.h"
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 
 namespace pgbalancer {
@@ -45,6 +46,9 @@ inline constexpr int64_t kFencedAfterUs = kRightEndsUs + kFenceGraceUs + kFenceT
 
 // Returns the index of this member's own server in Config::backends; -1 if there is none, or guard_primary is off.
 int guarded_node(const Config &config);
+
+// This file exists while the guard keeps the own server stopped; see main/server_guard.h.
+inline std::string pending_start_path(const std::string &work_dir) { return work_dir + "/pgbalancer.pending-start"; }
 
 // ---- The member ----
 

@@ -11,6 +11,7 @@ import subprocess
 import pytest
 
 from support import processes
+from support.bctl import Bctl
 from support.moving_cluster import ADMIN, await_outcome, await_writes, end, pid_in, primary_of, role_of
 from support.paths import pgbalancer_binary, postgres_major
 from support.peers import Peers
@@ -102,6 +103,27 @@ def test_only_a_declined_primary_is_started_again(site, moving):
     member.launch()
     moving.await_roles("primary", "standby", "standby")
     await_writes(member)
+
+
+def test_why_names_a_lost_majority_and_the_stopped_primary(site, moving, tmp_path):
+    peers = site()
+    member, *others = peers.balancers
+    bctl = Bctl(tmp_path, "-p", str(member.rest_port))
+    for other in others:
+        other.kill()
+    peers.wait_for(lambda: "keeps the server of node 0 stopped" in bctl("why").out, 30, "the guard stops the primary")
+    assert role_of(moving.primary) == "down"
+
+    shown = bctl.on_terminal("why", columns=60).out
+    assert max(map(len, shown.splitlines())) <= 60 and "    bctl watchdog members" in shown.splitlines()
+    said = " ".join(shown.split())
+    assert said.startswith("This pgbalancer has no majority") and "members 1 (127.0.0.1), 2 (127.0.0.1)" in said
+    assert "It refuses" in said and "Start the missing machines" in said
+
+    for other in others:
+        other.launch()
+    await_writes(member)
+    peers.wait_for(lambda: "majority" not in bctl("why").out, 30, "the cause is gone")
 
 
 def test_a_primary_that_only_seems_lost_is_fenced_before_the_promotion(site, moving):
