@@ -5,6 +5,7 @@
 #include "config/discovery.h"
 #include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
+#include "failover/guard_policy.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 #include "shm/names.h"
@@ -255,6 +256,12 @@ class Forecaster {
         wait.promotion = wait.measured == 0
                              ? kUsualPromotion
                              : std::chrono::duration_cast<std::chrono::milliseconds>(held / wait.measured);
+        if (config_.guard_primary && config_.use_watchdog && result_.primary >= 0 &&
+            config_.backends[static_cast<size_t>(result_.primary)].member >= 0) {
+            // This time runs from the loss, like the other phases. A measured promotion may include a part of it.
+            const auto fenced = std::chrono::milliseconds(kFencedAfterUs / 1000);
+            wait.guard = std::max(fenced + kUsualPromotion - wait.total(), 0ms);
+        }
         if (const Assessment *successor = result_.succession.find(result_.succession.successor)) {
             wait.replay = std::chrono::milliseconds(successor->replay_bytes / kReplayBytesPerMs);
         }

@@ -19,11 +19,12 @@ struct ForecastWait {
     std::chrono::milliseconds detection{0};        // time to detect a crash, which closes connections
     std::chrono::milliseconds silent_detection{0}; // time to detect a server that only stops answering
     std::chrono::milliseconds confirmation{0};     // failover_confirm_time
-    std::chrono::milliseconds promotion{0};        // from the choice of a standby until it takes writes
-    std::chrono::milliseconds replay{0};           // additional time for the standby to replay its backlog
+    std::chrono::milliseconds guard{0};     // additional time for guard_primary, if the primary's machine is lost
+    std::chrono::milliseconds promotion{0}; // from the choice of a standby until it takes writes
+    std::chrono::milliseconds replay{0};    // additional time for the standby to replay its backlog
     int measured = 0; // number of past failovers averaged in `promotion`; 0 means that `promotion` is an estimate
 
-    std::chrono::milliseconds total() const { return detection + confirmation + promotion + replay; }
+    std::chrono::milliseconds total() const { return detection + confirmation + guard + promotion + replay; }
 };
 
 struct Forecast {

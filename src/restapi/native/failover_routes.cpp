@@ -161,6 +161,7 @@ Reply get_failover_forecast(ApiServer &api, ApiCall &) {
                       {"wait_seconds", in_seconds(wait.total())},
                       {"wait", Json::object({{"detection", in_seconds(wait.detection)},
                                              {"confirmation", in_seconds(wait.confirmation)},
+                                             {"guard", in_seconds(wait.guard)},
                                              {"promotion", in_seconds(wait.promotion)},
                                              {"replay", in_seconds(wait.replay)},
                                              {"measured_failovers", wait.measured},

@@ -23,6 +23,7 @@ export function details({ ready, wait, sessions, transactions_failed: transactio
   const source = wait.measured_failovers > 0 ? 'measured' : 'estimated'
   const parts = [
     [wait.detection, 'to detect the failure'], [wait.confirmation, 'to confirm the failure'],
+    [wait.guard, 'for the guard of the primary'],
     [wait.promotion, `for the promotion (${source})`], [wait.replay, 'to replay the remaining WAL'],
   ]
   const lines = ready ? [parts.filter(([time]) => time > 0).map(([time, what]) => `${seconds(time)} ${what}`).join(', ')] : []

@@ -15,6 +15,7 @@ from support.bctl import Bctl
 from support.moving_cluster import ADMIN, await_outcome, await_writes, end, pid_in, primary_of, role_of
 from support.paths import pgbalancer_binary, postgres_major
 from support.peers import Peers
+from support.rest_client import RestClient
 from support.server_command import run, variables
 from support.server_service import make_debian_cluster, server_service
 
@@ -130,6 +131,8 @@ def test_a_primary_that_only_seems_lost_is_fenced_before_the_promotion(site, mov
     old = moving.nodes[0]
     peers = site(failover_confirm_time=0, health_check_timeout="2s")
     member = peers.balancers[0]
+    forecast = RestClient(member.rest_port).get("/api/v1/failover/forecast").json
+    assert forecast["wait"]["guard"] > 0 and forecast["wait_seconds"] >= 8.8  # if the member were lost too
     leader = peers.balancers[peers.await_leader()]
     # The server answers neither new connections nor the health checks, but this session can still write.
     with old.connect(user="postgres") as direct:
