@@ -250,7 +250,7 @@ ConfigLoad load_configuration(const CommandLine &line) {
     // These commands work even if the configuration file has errors, so that the running instance stays controllable.
     const bool tolerates_errors = line.command == Command::stop || line.command == Command::status ||
                                   line.command == Command::ctl || line.command == Command::passwd ||
-                                  line.command == Command::upgrade;
+                                  line.command == Command::upgrade || line.command == Command::hand_over;
     if (!load.config && tolerates_errors) {
         load.config = std::move(load.partial_config);
     }

@@ -163,6 +163,18 @@ UniqueFd take_standard_input_socket() {
     return socket;
 }
 
+// A mistake in an edited file must not keep the members from acting on their servers, unless it concerns their key.
+const Config *config_for_members(const ConfigLoad &load) {
+    const bool doubts_key = std::ranges::any_of(load.problems, [](const ConfigProblem &problem) {
+        return problem.severity == ConfigSeverity::error && problem.message.find("authkey") != std::string::npos;
+    });
+    if (load.config) {
+        return &*load.config;
+    }
+    return load.partial_config && !load.partial_config->wd_authkey.empty() && !doubts_key ? &*load.partial_config
+                                                                                          : nullptr;
+}
+
 void print_member_line(std::string_view line) {
     fmt::print("{}\n", line);
     fflush(stdout);
@@ -177,8 +189,9 @@ int run_member_service(const CommandLine &line) {
     if (!socket || !line.arguments.empty()) {
         return report_error(Error{"member-service is started by pgbalancer-member.socket"}, kExitUsage);
     }
-    const std::optional<Config> config = load_config_file(line.config_file).config;
-    if (!config || !config->use_watchdog) {
+    const ConfigLoad load = load_config_file(line.config_file);
+    const Config *config = config_for_members(load);
+    if (config == nullptr || !config->use_watchdog) {
         return 0;
     }
     auto connection = MemberConnection::accept(std::move(socket), *config);
@@ -187,7 +200,7 @@ int run_member_service(const CommandLine &line) {
     }
     if (connection->caller().kind == MemberCaller::Kind::member) {
         MemberRequestServer(*connection, *config).serve();
-    } else {
+    } else if (load.config) {
         (void)serve_join(*connection, *config);
     }
     return 0;
@@ -210,17 +223,18 @@ int run_member_request(const CommandLine &line) {
     };
     const char *file = getenv("PGBALANCER_CONFIG_FILE");
     const ConfigLoad load = load_config_file(file != nullptr && *file != '\0' ? file : line.config_file);
-    if (!load.config) {
+    const Config *config = config_for_members(load);
+    if (config == nullptr) {
         const auto error = std::ranges::find(load.problems, ConfigSeverity::error, &ConfigProblem::severity);
         return refuse(error == load.problems.end() ? "the configuration has errors" : to_string(*error),
                       "correct the configuration; see \"pgbalancer check\"");
     }
-    auto connection = MemberConnection::connect_as_member(*load.config, *member);
+    auto connection = MemberConnection::connect_as_member(*config, *member);
     if (!connection) {
         return refuse(connection.error().message,
                       fmt::format("on the machine of member {}, run \"pgbalancer check\" and \"systemctl enable --now "
                                   "pgbalancer-member.socket\", and open port {} to the other members",
-                                  *member, load.config->wd_service_port));
+                                  *member, config->wd_service_port));
     }
     const std::string message = PeerMessageWriter(kServerRequestKind).take_with(server_request_text(*request));
     const auto exit_code = ask_member(*connection, message, print_member_line);

@@ -60,6 +60,8 @@ def test_the_primary_is_handed_over_only_at_a_shutdown_and_returns_as_a_standby(
     with Writers(group[1], "postgres", 3, pause=0.02) as writers, contextlib.closing(group[2].connect(dbname="postgres")) as idle:
         idle.execute("BEGIN; INSERT INTO written VALUES (-1)")
         writers.await_done()
+        with group[0].conf_path.open("a") as file:
+            file.write("max_pol = 'a mistake that was never reloaded\n")
         done = hand_over(group[0])
         assert done.returncode == 0 and "will start as a standby; 1 transaction was ended" in done.stdout, done
         writers.await_done()

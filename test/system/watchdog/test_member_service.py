@@ -173,6 +173,19 @@ def test_requests_work_while_the_key_is_changed(member, changed):
     assert outcome(client) == (0, "")
 
 
+def test_requests_work_despite_a_mistake_in_the_file_unless_it_concerns_the_key(member):
+    mistakes = {"max_pool": "many", "max_pol": 8}
+    member.configure("member", 1, **mistakes)
+    client = member.request("restart", mistakes)
+    with member.next_call()[0] as call:
+        call.send(b"exit 0")
+    assert outcome(client) == (0, "")
+
+    for key in "", "short":
+        member.configure("member", 1, wd_authkey=key, **mistakes)
+        assert member.send(member_key(key), server_request()).stdout == b""
+
+
 def test_check_reports_what_keeps_a_request_from_the_server(member):
     cases = [({"wd_service_port": free_port()}, {}, "Connection refused"),
              ({"wd_authkey": "another key, which is long enough too"}, {}, "127.0.0.1 has a different wd_authkey"),
