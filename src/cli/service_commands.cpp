@@ -2,6 +2,7 @@
 // the running service through the lock on its pid file.
 #include "cli/check_command.h"
 #include "cli/commands.h"
+#include "cli/services/member_request.h"
 #include "common/log.h"
 #include "common/unique_fd.h"
 #include "main/process/child_policy.h"
@@ -126,6 +127,13 @@ int run_serve(const CommandLine &line, ProcessTitle &title) {
         return serve_after_upgrade(line, title, std::move(inheritance), std::move(read));
     }
     ConfigLoad load = load_configuration(line);
+    if (load.config && is_removed_machine(*load.config)) {
+        return report_error(
+            make_error(
+                "this machine was removed from its site; run \"pgbalancer join\", or delete \"{}\" to use it otherwise",
+                removed_marker_path(load.config->work_dir)),
+            kExitDoNotRestart);
+    }
     // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
     if (!load.config || !succeeded(become_service_account(*load.config, AccountPurpose::service)) ||
         !succeeded(read_ssl_passphrase(*load.config))) {

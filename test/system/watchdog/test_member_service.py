@@ -186,6 +186,12 @@ def test_requests_work_despite_a_mistake_in_the_file_unless_it_concerns_the_key(
         assert member.send(member_key(key), server_request()).stdout == b""
 
 
+def test_a_removed_machine_does_not_start(member):
+    (member.folder / "member/removed").touch()
+    start = subprocess.run([pgbalancer_binary(), "-n", "-f", member.file], capture_output=True, text=True, timeout=DEADLINE)
+    assert start.returncode == 2 and "was removed from its site" in start.stderr  # the unit does not restart after this code
+
+
 def test_check_reports_what_keeps_a_request_from_the_server(member):
     cases = [({"wd_service_port": free_port()}, {}, "Connection refused"),
              ({"wd_authkey": "another key, which is long enough too"}, {}, "127.0.0.1 has a different wd_authkey"),
