@@ -102,10 +102,11 @@ void check_majority(const ConfigCheck &check) {
     const auto count =
         std::ranges::count_if(check.config.peers, [](const PeerConfig &p) { return !p.hostname.empty(); });
     if (count > 0 && count % 2 == 0) {
-        check.warning("use_watchdog",
-                      "with {} pgbalancers, the loss of {} leaves no majority and no leader: add another pgbalancer or "
-                      "a witness (wd_witnessN)",
-                      count, count / 2);
+        check.warning(
+            "use_watchdog",
+            "with {} pgbalancers, the loss of {} leaves no majority, and stops writes: add another pgbalancer or "
+            "a witness (wd_witnessN)",
+            count, count / 2);
     }
     if (!check.config.failover_when_quorum_exists) {
         check.warning("failover_when_quorum_exists",

@@ -87,8 +87,9 @@ TEST(inconsistent_watchdog_parameters_are_reported) {
         {three + "wd_ssl_key = k\n", "10: warning: wd_ssl_key is not used unless wd_ssl is on\n"},
         {three + "hostname4 = A\nhostname5 = a\nwd_port5 = 9001\n",
          "10: error: pgbalancers 0 and 4 have the same host name and wd_port\n"},
-        {three + "hostname3 = d\n", "4: warning: with 4 pgbalancers, the loss of 2 leaves no majority and no leader: "
-                                    "add another pgbalancer or a witness (wd_witnessN)\n"},
+        {three + "hostname3 = d\n",
+         "4: warning: with 4 pgbalancers, the loss of 2 leaves no majority, and stops writes: "
+         "add another pgbalancer or a witness (wd_witnessN)\n"},
         {three + "wd_port7 = 1\n", "10: error: wd_port7 is set but hostname7 is not\n"},
         {three + "pgbalancer_port1 = 1\n",
          "10: warning: pgbalancer_port1 is 1, but this pgbalancer serves clients on port 9999\n"},
