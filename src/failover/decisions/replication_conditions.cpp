@@ -7,6 +7,7 @@
 #include "failover/successor.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <fmt/format.h>
@@ -497,7 +498,10 @@ std::string slots_lose_wal(const CheckedNode &subject) {
     const SharedState *shared = subject.cluster.shared;
     std::vector<std::string> texts;
     for (const CheckedNode &node : subject.all_nodes()) {
-        if (shared != nullptr && keeps_node_slots(subject.cluster.config) && has_empty_slot(*shared, node.node)) {
+        // A new node needs no WAL before it has data, and a recovery fills the slot again.
+        if (shared != nullptr && keeps_node_slots(subject.cluster.config) && has_empty_slot(*shared, node.node) &&
+            current_snapshot(*shared, node.node).role != NodeRole::unknown &&
+            !is_becoming_standby(*shared, node.node)) {
             texts.push_back(fmt::format("the WAL for node {} is no longer kept, so that node probably needs recovery",
                                         node.backend().id));
         }

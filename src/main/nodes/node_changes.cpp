@@ -539,14 +539,18 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     }
     const bool good = published.is_used() && !published.refuses_logins;
     const bool changed = status != before.status || published.role != before.role;
+    // The server of a machine that joins a site cannot answer before it has a copy of the data.
+    const bool is_new = node.is_guarded && index != lineage_.last_primary && !node.was_used && !node.was_primary &&
+                        node.stored_lsn == 0 && node.server.role == NodeRole::unknown &&
+                        node.server.status != NodeStatus::up;
     const bool recovers = before.refuses_logins && !published.refuses_logins;
     if (is_unproven && status == NodeStatus::quarantined) {
         log_at(LogLevel::warning, "node {} ({}) runs as a primary; checking whether node {} is still the primary",
                published.id, address_of(published), id(primary_));
     } else if (changed || recovers || (!good && !is_becoming_standby(shared_, index))) {
-        log_at(split_brain           ? LogLevel::error
-               : good || is_harmless ? LogLevel::notice
-                                     : LogLevel::warning,
+        log_at(split_brain                     ? LogLevel::error
+               : good || is_harmless || is_new ? LogLevel::notice
+                                               : LogLevel::warning,
                "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", published.id, address_of(published),
                name_of(status), role_text(published.role), good || published.last_error.view().empty() ? "" : ": ",
                good ? "" : published.last_error.bytes);

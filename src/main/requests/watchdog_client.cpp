@@ -99,6 +99,7 @@ void WatchdogClient::on_watchdog_gone() {
 
 void WatchdogClient::after_turn() {
     parameters_.check();
+    log_unknown_nodes();
     synchronize();
     leader_requests_.free_answered();
     if (leads_ && !leader_timer_.pending()) {
@@ -308,8 +309,13 @@ void WatchdogClient::adopt_nodes(const SavedNodes &agreed) {
             log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: {}", change);
         }
     }
-    for (const std::string &node : adoption.unknown_nodes) {
-        if (unknown_nodes_.insert(node).second) {
+    unknown_nodes_ = std::move(adoption.unknown_nodes);
+}
+
+// Called at the end of a turn, because the agreed parameters may add a node after the agreed nodes were adopted.
+void WatchdogClient::log_unknown_nodes() {
+    for (const std::string &node : std::exchange(unknown_nodes_, {})) {
+        if (logged_nodes_.insert(node).second) {
             log_at(LogLevel::warning, "the other pgbalancers use {}, which is missing from this configuration", node);
         }
     }

@@ -175,6 +175,7 @@ class WatchdogClient {
     void on_agreed(const AgreedBody &body, std::string_view text);
     void stop_leading();
     void adopt_all(bool leads);
+    void log_unknown_nodes();
     void adopt_decisions();
     void finish_adoption(bool leads);
     void adopt_nodes(const SavedNodes &agreed);
@@ -213,9 +214,10 @@ class WatchdogClient {
     SharedCredentials credentials_{parts_.loop, shared_, parts_.config, leader_requests_};
 
     AgreedSnapshot agreed_;
-    bool adopted_ = false;                // an agreed state has been adopted since the start
-    std::set<std::string> unknown_nodes_; // agreed nodes that this configuration lacks, already logged
-    std::string misnumbered_;             // see NodeTable::Adoption
+    bool adopted_ = false;                   // an agreed state has been adopted since the start
+    std::vector<std::string> unknown_nodes_; // agreed nodes that this configuration lacks, as found in this turn
+    std::set<std::string> logged_nodes_;     // those that were logged
+    std::string misnumbered_;                // see NodeTable::Adoption
     // Agreed nodes that this configuration lacks. As the leader, this instance still proposes them in their roles.
     std::optional<SavedNode> missing_primary_;
     SavedNode missing_promised_; // valid while a promise has no node

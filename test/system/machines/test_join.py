@@ -115,6 +115,10 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
             modes = standby.run(f"cd {standby.config_directory}; stat -c %a postgresql.conf conf.d/tuning.conf").stdout
             assert modes.split() == ["644", "640"]
             assert f"{standby} joins the site as member {standby.number}" in db1.run("bctl events").stdout
+        warnings = [line for one in machines for line in one.journal("-u", "pgbalancer").splitlines() if re.search("WARNING|ERROR", line)]
+        # The site is incomplete for a while, and a copy may slow the load's statements down.
+        justified = "with 2 pgbalancers|the primary has no synchronous standby|problem: A statement of"
+        assert [line for line in warnings if not re.search(justified, line)] == [], "\n".join(warnings)
         assert "member of this site already" in join(db2, command)
 
         db3.power_off()
