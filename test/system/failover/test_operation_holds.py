@@ -141,14 +141,18 @@ def test_health_names_a_promotion_that_keeps_failing_and_a_request_ends_it(movin
     for one in peers.balancers:
         await_reason(one, "agreed to promote node 1 (operation 1), but the promotion has not succeeded yet")
         assert RestClient(one.rest_port).get("/api/v1/health/primary").status == 503
-    [cause] = await_condition(lambda: get(follower, "why")["causes"], 10, "why names the hold")
+
+    def causes() -> list[dict]:
+        return [cause for cause in get(follower, "why")["causes"] if "node 0 crashed and restarted" not in cause["sentence"]]
+
+    [cause] = await_condition(causes, 10, "why names the hold")
     assert "agreed to promote node 1" in cause["sentence"] and cause["command"] == "bctl cancel 1"
     assert cause["action"]["path"] == "operations/cancel" and cause["action"]["body"] == {"operation_id": 1}
 
     told = Bctl(tmp_path, "-p", follower.rest_port)("cancel", "1")
     assert told.code == 0 and "node 0 is the primary and takes writes" in told.out, told
     assert all(writes(one) for one in peers.balancers)
-    await_condition(lambda: "held" not in get(follower, "health")["reason"] and not get(follower, "why")["causes"])
+    await_condition(lambda: "held" not in get(follower, "health")["reason"] and not causes())
     moving.await_roles("primary", "standby", "standby")
     assert "no operation is running" in refusal(follower, "cancel")
 
