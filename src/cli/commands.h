@@ -67,8 +67,6 @@ struct CtlRequest {
 
 // Fills a request with the arguments and options of `line`. Pure.
 Result<CtlRequest> make_ctl_request(RequestKind kind, const bctl::CommandLine &line);
-// Sends a request and waits without a time limit, until the service answers or exits.
-Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request);
 inline std::string message_in(const AnswerBody &answer) {
     return {answer.message, strnlen(answer.message, sizeof answer.message)};
 }

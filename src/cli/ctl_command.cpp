@@ -16,7 +16,6 @@
 #include <cstdio>
 #include <cstring>
 #include <optional>
-#include <poll.h>
 #include <string_view>
 #include <thread>
 #include <unistd.h>
@@ -138,7 +137,7 @@ std::optional<AnswerBody> wait_for_outcome(ControlChannel &channel, uint64_t ope
     request.body.schedule = operation;
     for (const auto deadline = monotonic_now() + timeout; monotonic_now() < deadline;) {
         std::this_thread::sleep_for(kOutcomePollInterval);
-        const auto message = send_and_receive(channel, request);
+        const auto message = send_and_receive(channel, request.body, request.text);
         const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
         if (!answer || answer->operation != operation) { // pgbalancer has exited, or is an earlier release
             break;
@@ -170,31 +169,6 @@ int report_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t 
 
 } // namespace
 
-Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request) {
-    UniqueFd text;
-    if (request.body.kind == RequestKind::configure) {
-        auto sealed = seal_text(request.text);
-        if (!sealed) {
-            return sealed.error();
-        }
-        text = std::move(*sealed);
-    }
-    if (!channel.send(ControlType::request, std::as_bytes(std::span(&request.body, 1)), text.get())) {
-        return Error{"could not send the request to pgbalancer"};
-    }
-    for (;;) {
-        pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
-        (void)poll(&readable, 1, -1);
-        auto received = channel.receive();
-        if (!received) {
-            return Error{"pgbalancer exited before it answered"};
-        }
-        if (*received) {
-            return std::move(**received);
-        }
-    }
-}
-
 Result<CtlRequest> make_ctl_request(RequestKind kind, const bctl::CommandLine &line) {
     CtlRequest request;
     request.body.kind = kind;
@@ -209,7 +183,7 @@ int send_ctl_request(const Config &config, const CtlRequest &request) {
         return report_error(make_error("not running: {}", connected.error().message), kExitNotRunning);
     }
     ControlChannel channel(std::move(*connected));
-    const auto message = send_and_receive(channel, request);
+    const auto message = send_and_receive(channel, request.body, request.text);
     const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
     if (!answer) {
         return report_error(message ? Error{"could not understand pgbalancer's answer"} : message.error());

@@ -25,7 +25,7 @@ Result<AnswerBody> ask_about_upgrade(const Config &config, const RequestBody &re
             return connected.error();
         }
         ControlChannel channel(std::move(*connected));
-        const auto message = send_and_receive(channel, {.body = request, .text = {}, .wait = {}});
+        const auto message = send_and_receive(channel, request);
         if (const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt) {
             return *answer;
         }

@@ -12,7 +12,6 @@
 #include <cstring>
 #include <filesystem>
 #include <map>
-#include <poll.h>
 
 namespace pgbalancer {
 
@@ -58,21 +57,16 @@ constexpr const char *kEssentialSettingsQuery =
     "'max_slot_wal_keep_size', 'synchronous_commit', 'full_page_writes', 'hot_standby', 'hot_standby_feedback')";
 
 // `text` is for a configure request.
-Result<AnswerBody> answer_of_site(const Config &config, const RequestBody &request, const UniqueFd &text) {
+Result<AnswerBody> answer_of_site(const Config &config, const RequestBody &request, const std::string &text = {}) {
     auto socket = connect_control_socket(config.work_dir);
     if (!socket) {
         return socket.error();
     }
     ControlChannel channel(std::move(*socket));
-    pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
-    if (channel.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text.get()) &&
-        poll(&readable, 1, kSiteRequestTimeoutMs) > 0) {
-        const auto message = channel.receive();
-        if (const auto answer = message && *message ? (*message)->body_as<AnswerBody>() : std::nullopt) {
-            return *answer;
-        }
-    }
-    return make_error("pgbalancer on {} did not answer the request", local_host_name());
+    const auto message = send_and_receive(channel, request, text, kSiteRequestTimeoutMs);
+    const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
+    return answer ? Result<AnswerBody>(*answer)
+                  : make_error("pgbalancer on {} did not answer the request", local_host_name());
 }
 
 Status status_of_answer(const Result<AnswerBody> &answer) {
@@ -243,15 +237,15 @@ std::string site_identity(const Config &config) {
 }
 
 Status request_of_site(const Config &config, const RequestBody &request) {
-    return status_of_answer(answer_of_site(config, request, UniqueFd()));
+    return status_of_answer(answer_of_site(config, request));
 }
 
 Status change_site_overrides(const ConfigLoad &load, const std::string &changes, const std::string &event) {
     RequestBody request{};
     request.kind = RequestKind::configure;
     request.node = -1;
-    const auto text = seal_text(described_changes(changes, load.layers.text_of(Layer::override), event));
-    const auto answer = text ? answer_of_site(*load.config, request, *text) : text.error();
+    const std::string text = described_changes(changes, load.layers.text_of(Layer::override), event);
+    const auto answer = answer_of_site(*load.config, request, text);
     // This code does not tell whether the change was made.
     const bool was_made = answer && answer->code == AnswerCode::unavailable &&
                           keep_trying(kOverridesArrivalTime, [&] { return has_site_changes(*load.config, changes); });

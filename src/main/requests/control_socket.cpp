@@ -8,6 +8,7 @@
 #include "main/process/inheritance.h"
 #include "main/requests/request_handler.h"
 
+#include <poll.h>
 #include <unistd.h>
 #include <utility>
 
@@ -71,6 +72,34 @@ void ControlSocket::add_to(KeptDescriptors &kept) const {
 
 Result<UniqueFd> connect_control_socket(const std::string &work_dir) {
     return connect_private_socket(ControlSocket::path_in(work_dir));
+}
+
+Result<ControlMessage> send_and_receive(ControlChannel &channel, const RequestBody &request, std::string_view lines,
+                                        int timeout_ms) {
+    UniqueFd text;
+    if (request.kind == RequestKind::configure) {
+        auto sealed = seal_text(lines);
+        if (!sealed) {
+            return sealed.error();
+        }
+        text = std::move(*sealed);
+    }
+    if (!channel.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text.get())) {
+        return Error{"could not send the request to pgbalancer"};
+    }
+    for (;;) {
+        pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
+        if (poll(&readable, 1, timeout_ms) == 0) {
+            return Error{"pgbalancer does not answer"};
+        }
+        auto received = channel.receive();
+        if (!received) {
+            return Error{"pgbalancer exited before it answered"};
+        }
+        if (*received) {
+            return std::move(**received);
+        }
+    }
 }
 
 // ---- Clients of the control socket ----

@@ -1,12 +1,13 @@
 // control_socket.h: the Unix-domain socket in work_dir through which `pgbalancer ctl` reaches the running service.
 //
 // Carries the `request` and `answer` messages of ipc/control_channel.h, with nodes named by number. Only the service's
-// account and root may connect. Supervisor only, except for connect_control_socket().
+// account and root may connect. Supervisor only, except for the two functions.
 #pragma once
 
 #include "common/event_loop.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
+#include "ipc/control_channel.h"
 
 #include <memory>
 #include <string>
@@ -49,6 +50,10 @@ class ControlSocket {
 
 // Connects to the control socket from another process, without waiting for the supervisor. Fails if none is listening.
 Result<UniqueFd> connect_control_socket(const std::string &work_dir);
+// Sends a request, and waits until the service answers or exits. `lines` are the parameters of a configure request.
+// A `timeout_ms` of -1 means no limit.
+Result<ControlMessage> send_and_receive(ControlChannel &channel, const RequestBody &request,
+                                        std::string_view lines = {}, int timeout_ms = -1);
 
 // Accepts connections on the control socket, and passes their requests to the RequestHandler.
 class ControlServer {
