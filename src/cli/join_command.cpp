@@ -105,16 +105,12 @@ Result<JoinOptions> parse_join_options(std::span<const std::string> words) {
                                 {"port", 0, OptionValue::required, store_port},
                                 {"data-directory", 0, OptionValue::required, store_value(choices.data_directory)},
                                 {"host", 0, OptionValue::required, store_value(options.own_host)}};
-    const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
-        if (word.starts_with('-')) {
-            return make_error("unknown option \"{}\"", printable(word.substr(0, word.find('='))));
-        }
-        if (!options.token.empty()) {
-            return Error{"join takes only a host and a token"};
-        }
-        (options.site_host.empty() ? options.site_host : options.token) = word;
-        return Ok{};
-    });
+    std::vector<std::string> operands;
+    Status read = read_exact_options(words, specs, store_operand(operands));
+    read = read && operands.size() > 2 ? Error{"join takes only a host and a token"} : read;
+    operands.resize(2);
+    options.site_host = operands[0];
+    options.token = operands[1];
     options.member = member_address_in(options.site_host);
     choices.has_server = choices.has_server && !choices.is_witness;
     const Status valid = !read || options.help ? read : check_join_options(options);

@@ -39,11 +39,7 @@ Result<RemoveOptions> parse_remove_options(std::span<const std::string> words) {
         {"yes", 'y', OptionValue::none, store_constant(parsed.yes, true)},
         {"help", 'h', OptionValue::none, store_constant(parsed.help, true), true},
     };
-    const Status read = read_exact_options(words, options, [&](const std::string &word) -> Status {
-        parsed.names.push_back(word);
-        return word.starts_with('-') ? make_error("unknown option \"{}\"", printable(word)) : Status(Ok{});
-    });
-    if (!read) {
+    if (const Status read = read_exact_options(words, options, store_operand(parsed.names)); !read) {
         return read.error();
     }
     if (!parsed.help && parsed.names.size() != 1) {

@@ -47,11 +47,7 @@ Result<TokenRequest> parse_token_request(std::span<const std::string> arguments)
         {"lifetime", 0, OptionValue::required, store_lifetime},
         {"help", 'h', OptionValue::none, store_constant(request.help, true), true},
     };
-    const Status read = read_exact_options(arguments, options, [&](const std::string &word) -> Status {
-        request.words.push_back(word);
-        return word.starts_with('-') ? make_error("unknown option \"{}\"", printable(word)) : Status(Ok{});
-    });
-    if (!read) {
+    if (const Status read = read_exact_options(arguments, options, store_operand(request.words)); !read) {
         return read.error();
     }
     const std::vector<std::string> &words = request.words;

@@ -1,6 +1,7 @@
 #include "common/options.h"
 
 #include "common/spelling.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <getopt.h>
@@ -42,6 +43,14 @@ std::string option_hint(std::string_view word, std::span<const OptionSpec> optio
 }
 
 } // namespace
+
+OptionHandler store_operand(std::vector<std::string> &operands) {
+    return [&operands](const std::string &word) -> Status {
+        operands.push_back(word);
+        const std::string name = word.substr(0, word.find('=')); // the value may be a secret
+        return word.starts_with('-') ? make_error("unknown option \"{}\"", printable(name)) : Status(Ok{});
+    };
+}
 
 Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::span<const OptionSpec> options) {
     // With "-", getopt returns the operands in their order. The digits make it accept negative numbers.

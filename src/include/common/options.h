@@ -47,6 +47,9 @@ template <class Target> OptionHandler store_constant(Target &target, std::type_i
     };
 }
 
+// For read_exact_options(): collects the operands, and refuses an unknown option.
+OptionHandler store_operand(std::vector<std::string> &operands);
+
 struct ParsedOptions {
     std::vector<std::string_view> given; // the names of the options that were found
     std::vector<std::string> operands;   // the other words; none after a final option
