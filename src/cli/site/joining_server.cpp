@@ -145,12 +145,13 @@ Result<CopyTarget> copy_target(const std::string &path, int64_t bytes) {
     return CopyTarget{path, bytes, status.st_dev, static_cast<int64_t>(room.f_bavail * room.f_frsize)};
 }
 
-// The site names these paths, so the user must have made the directories.
+// The site names these paths, so the user must have made the directories. pg_basebackup refuses even lost+found.
 Status check_tablespace_directory(const std::string &location) {
+    std::error_code error;
     struct stat status {};
     const passwd *owner = getpwnam(kServerAccount);
     if (stat(location.c_str(), &status) != 0 || !S_ISDIR(status.st_mode) || owner == nullptr ||
-        status.st_uid != owner->pw_uid || !data_entries(location).empty()) {
+        status.st_uid != owner->pw_uid || !std::filesystem::is_empty(location, error)) {
         return make_error("the primary has a tablespace in \"{}\": make an empty directory there, owned by {}",
                           location, kServerAccount);
     }
