@@ -6,6 +6,7 @@
 #include "cli/site/join_policy.h"
 #include "cli/site/site_survey.h"
 #include "common/files.h"
+#include "common/network.h"
 #include "common/peer_messages.h"
 #include "common/text.h"
 #include "failover/commands.h"
@@ -28,6 +29,23 @@ std::string short_host_of(const PeerConfig &peer) {
 std::string name_of_member(const Config &config, const PeerConfig &peer) {
     const BackendConfig *node = node_of_member(config, peer.id);
     return node != nullptr ? node->application_name : short_host_of(peer);
+}
+
+// The site does not store the host name of a machine that has no server and is listed by its address.
+std::vector<int> members_at_host(const Config &config, const std::string &name) {
+    const std::string own = local_host_name();
+    if (equals_ignoring_case(name, own) || equals_ignoring_case(name, own.substr(0, own.find('.')))) {
+        return {config.pgbalancer_node_id};
+    }
+    const std::vector<PeerAddress> addresses = resolve_host(name).addresses;
+    std::vector<int> members;
+    for (const PeerConfig &peer : config.peers) {
+        if (const auto address = PeerAddress::from_text(peer.hostname);
+            address && std::ranges::count(addresses, *address) > 0) {
+            members.push_back(peer.id);
+        }
+    }
+    return members;
 }
 
 class MachineRemoval {
@@ -265,6 +283,9 @@ Result<int> find_member_by_name(const Config &config, std::string_view name) {
             equals_ignoring_case(name, peer.hostname) || equals_ignoring_case(name, short_host_of(peer))) {
             found.push_back(peer.id);
         }
+    }
+    if (found.empty()) {
+        found = members_at_host(config, std::string(name));
     }
     if (found.size() != 1) {
         return make_error("the site has {} \"{}\"; its machines are {}",

@@ -14,7 +14,8 @@
 
 namespace pgbalancer {
 
-// Returns the member that has this number or host name, or whose node has this name.
+// Returns a member's number. `name` is that number, the name of the member's node, or the member's host name or
+// address. May ask a name server.
 Result<int> find_member_by_name(const Config &config, std::string_view name);
 
 // Removes another member than this one. With `only_plan`, makes the checks and prints what would change.

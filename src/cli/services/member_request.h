@@ -30,7 +30,7 @@ using LinePrinter = std::function<void(std::string_view line)>;
 // result is not known.
 Result<int> ask_member(MemberConnection &connection, std::string_view request, const LinePrinter &print);
 
-// Returns the node whose server runs beside this member, or null.
+// Returns the node on the member's machine (backend_memberN), or null if that machine has no server.
 const BackendConfig *node_of_member(const Config &config, int member);
 
 // While this file exists, the machine is removed from its site: pgbalancer.service does not start, and the member

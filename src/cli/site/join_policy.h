@@ -77,8 +77,8 @@ std::vector<std::string> describe_join(const SiteDescription &site, const JoinDe
 
 // Returns null if no machine has the number.
 const ListedMachine *listed_with_number(std::span<const ListedMachine> machines, int number);
-// Returns the listed machine whose number the joining machine takes, or null. Fails if that machine is alive.
-// `server_port` is that of the joining machine's server, or 0.
+// A joining machine replaces a listed machine with the same name or address, and takes its number. Returns that
+// machine, or null. Fails if it is alive. `server_port` is that of the joining machine's server, or 0.
 Result<const ListedMachine *> find_replaced(std::span<const ListedMachine> machines, const std::string &name,
                                             uint16_t server_port);
 // Returns the number after the highest, while there is one: a removed machine that returns still claims its number.
