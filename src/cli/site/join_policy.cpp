@@ -159,12 +159,16 @@ Result<JoinDecision> decide_join_server(const PrimaryDescription &primary, const
 
 // Returns the first reason why the loss of a machine could stop the site or lose commits, or an empty string.
 std::string weakness_of(std::span<const ListedMachine> machines) {
+    if (std::ranges::none_of(machines, &ListedMachine::is_primary)) {
+        return "this member knows no primary";
+    }
     for (const ListedMachine &one : machines) {
         if (one.is_member && !(one.is_alive && one.votes)) {
             return fmt::format("pgbalancer on {} {}", one.name, one.is_alive ? "does not vote yet" : "does not answer");
         }
         if (one.server_port != 0 && !(one.is_primary ? one.server_answers : one.streams)) {
-            return fmt::format("the server on {} {}", one.name, one.server_answers ? "does not stream" : "is down");
+            return fmt::format("the server on {} {}", one.name,
+                               one.server_answers ? "does not stream, or is not in use" : "is down");
         }
     }
     return std::ranges::any_of(machines, &ListedMachine::is_synchronous) ? "" : "no standby is synchronous";

@@ -177,7 +177,8 @@ TEST(a_site_is_called_ready_only_if_any_machine_may_fail) {
     assert_true(has(judge_site(std::span(three).first(2), "").text, "no protection yet"));
     assert_true(has(judge_site(three, "maintenance mode is on").text, "not fully protected: maintenance"));
     assert_true(has(after(2, &ListedMachine::votes), "db3 does not vote"));
-    assert_true(has(after(2, &ListedMachine::streams), "db3 does not stream"));
+    assert_true(has(after(2, &ListedMachine::streams), "db3 does not stream, or is not in use"));
+    assert_true(has(after(0, &ListedMachine::is_primary), "knows no primary"));
     assert_true(has(after(1, &ListedMachine::is_synchronous), "no standby is synchronous"));
 }
 
