@@ -40,7 +40,8 @@ Options:
   --port=PORT             port of the standby (default: that of the unused cluster, or the primary's)
   --data-directory=DIR    data directory of a new cluster (default: /var/lib/postgresql/VERSION/NAME)
   --host=HOST             name or address under which the other machines reach this one
-  -y, --yes               do not ask; without a terminal, needed to replace a lost machine
+  -y, --yes               do not ask; without a terminal, needed to replace a lost machine,
+                          or the data of a standby that cannot catch up
 )";
 
 // The site visits every database before it answers.
@@ -348,7 +349,7 @@ class JoinCommand {
                 return saved;
             }
         }
-        const Status done = complete_join(record_, config_file_);
+        const Status done = complete_join(record_, config_file_, options_.yes);
         return done ? delete_record() : done;
     }
 

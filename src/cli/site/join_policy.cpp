@@ -247,8 +247,9 @@ std::vector<std::string> describe_join(const SiteDescription &site, const JoinDe
         lines.push_back(fmt::format("make {} a standby on port {}, with a copy of the primary's settings and data ({})",
                                     label, plan.port, disk_size_text(bytes)));
     } else if (plan.server == ServerPlan::adopt) {
-        lines.push_back(
-            fmt::format("restart the standby {} with the site's replication settings; its data stays", label));
+        lines.push_back(fmt::format("restart the standby {} with the site's replication settings; its data stays, "
+                                    "unless it is too far behind to catch up",
+                                    label));
     }
     if (const auto pool = max_pool_after_join(site, plan.replaces); !choices.is_witness && *pool != site.max_pool) {
         lines.push_back(

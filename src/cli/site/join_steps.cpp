@@ -1,6 +1,7 @@
 #include "cli/site/join_steps.h"
 
 #include "bctl/session.h"
+#include "cli/services/member_request.h"
 #include "cli/setup/config_files.h"
 #include "cli/site/joining_server.h"
 #include "cli/site/site_survey.h"
@@ -73,9 +74,32 @@ class StandbyBuilder {
         return await_own([](const ListedMachine &own) { return own.votes; }, "pgbalancer does not vote");
     }
 
-    // Only a server without data is recovered, so a repeated join overwrites nothing.
-    Status build() {
-        const auto begun = keep_trying(kJoinStepTime, [this] { return begin_copy(); });
+    // A server that has data is recovered only if it cannot catch up, and the user agrees.
+    Status build(bool yes) {
+        if (Status copied = copy(false); !copied) {
+            return copied;
+        }
+        const JoinPlan &plan = record_.plan;
+        const bool is_adopted = plan.server == ServerPlan::adopt;
+        if (is_adopted) {
+            (void)start_standby(plan); // an interrupted recovery leaves it stopped
+        }
+        bool is_stranded = false;
+        Status done = await_stream([&] { return is_stranded = is_adopted && lacks_removed_wal(); });
+        if (!is_stranded) {
+            return done;
+        }
+        fmt::print("The standby cannot catch up, because the primary has removed WAL that it needs. A new copy must "
+                   "replace the data in {}.\n",
+                   plan.data_directory);
+        done = ask_for_consent(yes, "replace the standby's data");
+        done = done ? copy(true) : done;
+        return done ? await_stream([] { return false; }) : done;
+    }
+
+  private:
+    Status copy(bool replaces_data) {
+        const auto begun = keep_trying(kJoinStepTime, [&] { return begin_copy(replaces_data); });
         if (!begun) {
             return begun.error();
         }
@@ -89,18 +113,33 @@ class StandbyBuilder {
                 return make_error("the copy has failed: {}", ended.error().message);
             }
         }
-        return await_stream();
+        return Ok{};
     }
 
-    Status await_stream() {
-        return await_own([](const ListedMachine &own) { return own.streams || own.is_primary; },
+    Result<BlockingConnection> open_primary() {
+        const auto machines = survey_machines(session_.api(), config_);
+        const auto primary = machines ? find_site_primary(config_, *machines) : machines.error();
+        return primary ? open_site_server(config_, **primary) : primary.error();
+    }
+
+    // Returns false if that is not known.
+    bool lacks_removed_wal() {
+        const std::string position = position_needed_from_primary(record_.plan);
+        const auto link = position.empty() ? Error{} : open_primary();
+        const auto removed = link ? link->query("SELECT FROM pg_ls_waldir() WHERE length(name) = 24 "
+                                                "HAVING min(right(name, 16)) > right(pg_walfile_name($1), 16)",
+                                                {position})
+                                  : link.error();
+        return removed && !removed->empty();
+    }
+
+    template <class Test> Status await_stream(Test gives_up) {
+        return await_own([&](const ListedMachine &own) { return own.streams || own.is_primary || gives_up(); },
                          fmt::format("the server does not stream from the primary; \"bctl nodes\" and the server's log "
-                                     "say why. If the primary no longer has the WAL that the server needs, replace the "
-                                     "server's data with \"bctl nodes recover {}\"",
+                                     "say why. \"bctl nodes recover {}\" replaces the server's data",
                                      record_.admission.number));
     }
 
-  private:
     template <class Test> Status await_own(Test is_ready, const std::string &problem) {
         return keep_trying(kJoinStepTime, [&]() -> Status {
             const auto machines = survey_machines(session_.api(), config_);
@@ -146,9 +185,7 @@ class StandbyBuilder {
 
     // The primary's member must have admitted this machine in pg_hba.conf, and the node's slot must keep the WAL.
     Status check_primary() {
-        const auto machines = survey_machines(session_.api(), config_);
-        const auto primary = machines ? find_site_primary(config_, *machines) : machines.error();
-        const auto link = primary ? open_site_server(config_, **primary) : primary.error();
+        const auto link = open_primary();
         const std::string slot = fmt::format("{}{}", kNodeSlotPrefix, record_.admission.number);
         const auto waits = link ? link->query("SELECT WHERE current_setting('max_slot_wal_keep_size') <> '-1' AND "
                                               "NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)",
@@ -161,10 +198,10 @@ class StandbyBuilder {
                                                             : make_error("the primary has no slot \"{}\"", slot);
     }
 
-    // Returns the recovery, or null if the server has its data already.
-    Result<Json> begin_copy() {
+    // Returns the recovery, or null if the server keeps its data.
+    Result<Json> begin_copy(bool replaces_data) {
         auto running = await_turn();
-        if (!running || !running->is_null() || has_server_data(record_.plan.data_directory)) {
+        if (!running || !running->is_null() || (!replaces_data && has_server_data(record_.plan.data_directory))) {
             return running;
         }
         if (const Status ready = check_primary(); !ready) {
@@ -179,6 +216,17 @@ class StandbyBuilder {
     const JoinRecord &record_;
     bctl::Session session_;
 };
+
+// A standby usually archives nothing, so a command that cannot work here would fail only after a failover.
+void warn_of_archiving(const Config &config, int number) {
+    const BackendConfig *node = node_of_member(config, number);
+    const auto link = node != nullptr ? open_site_server(config, *node) : Error{};
+    const auto rows = link ? link->query("SELECT WHERE current_setting('archive_mode') <> 'off'") : link.error();
+    if (rows && !rows->empty()) {
+        fmt::print(stderr, "warning: the primary's settings for archiving were copied; make sure that archive_command "
+                           "works on this machine too, or archiving fails after a failover\n");
+    }
+}
 
 } // namespace
 
@@ -206,7 +254,7 @@ Status install_site_files(const JoinRecord &record, const std::string &config_fi
     return done ? write_for_service(config_file, admission.configuration, *owner, FileAccess::read) : done;
 }
 
-Status complete_join(const JoinRecord &record, const std::string &config_file) {
+Status complete_join(const JoinRecord &record, const std::string &config_file, bool yes) {
     const auto config = config_or_errors(load_config_file(config_file));
     if (Status started = config ? prepare_machine() : config.error(); !started) {
         return started;
@@ -216,9 +264,11 @@ Status complete_join(const JoinRecord &record, const std::string &config_file) {
         return votes;
     }
     fmt::print("{} is member {} of the site.\n", local_host_name(), record.admission.number);
-    return record.plan.server == ServerPlan::copy    ? builder.build()
-           : record.plan.server == ServerPlan::adopt ? builder.await_stream()
-                                                     : Ok{};
+    Status built = record.plan.server == ServerPlan::none ? Ok{} : builder.build(yes);
+    if (built && record.plan.server == ServerPlan::copy) {
+        warn_of_archiving(*config, record.admission.number);
+    }
+    return built;
 }
 
 Result<std::string> site_summary(const std::string &config_file) {

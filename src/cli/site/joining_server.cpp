@@ -68,6 +68,11 @@ std::string control_value(std::string_view output, std::string_view label) {
     return {};
 }
 
+Result<std::string> query_cluster(const DebianCluster &cluster, const char *database, const std::string &query) {
+    return program_output_as(cluster.owner,
+                             {"psql", "--cluster", cluster.label(), "-XAtw", "-d", database, "-c", query});
+}
+
 // A cluster without further databases has only these two that accept connections.
 ClusterContent content_by_catalogs(const DebianCluster &cluster) {
     const std::string query = fmt::format(
@@ -77,8 +82,7 @@ ClusterContent content_by_catalogs(const DebianCluster &cluster) {
         "UNION SELECT count(*) FROM pg_largeobject_metadata",
         kFirstUserOid);
     for (const char *database : {"template1", "postgres"}) {
-        const auto counts = program_output_as(
-            cluster.owner, {"psql", "--cluster", cluster.label(), "-XAtw", "-d", database, "-c", query});
+        const auto counts = query_cluster(cluster, database, query);
         if (!counts || *counts != "0\n") {
             return counts ? ClusterContent::used : ClusterContent::unknown;
         }
@@ -170,6 +174,14 @@ Result<std::optional<DebianCluster>> find_planned_cluster(const JoinPlan &plan) 
         }
     }
     return std::optional<DebianCluster>();
+}
+
+Result<DebianCluster> find_planned_standby(const JoinPlan &plan) {
+    const auto cluster = find_planned_cluster(plan);
+    if (!cluster || !*cluster || !(*cluster)->is_standby) {
+        return cluster ? make_error("the cluster {} is no longer a standby", plan.cluster_name) : cluster.error();
+    }
+    return **cluster;
 }
 
 // A server may also run outside its unit.
@@ -380,19 +392,33 @@ Status prepare_empty_cluster(const JoinRecord &record) {
 }
 
 Status adopt_standby(const JoinRecord &record) {
-    auto cluster = find_planned_cluster(record.plan);
-    if (!cluster || !*cluster || !(*cluster)->is_standby) {
-        return cluster ? make_error("the cluster {} is no longer a standby", record.plan.cluster_name)
-                       : cluster.error();
+    auto cluster = find_planned_standby(record.plan);
+    if (!cluster) {
+        return cluster.error();
     }
-    DebianCluster &standby = **cluster;
+    DebianCluster &standby = *cluster;
     const std::vector<ServerSetting> settings = essential_settings(record);
     const std::string path = standby.data_directory + "/" + kAlteredFile;
     const auto altered = path_exists(path) ? program_output_as(standby.owner, {"cat", path}) : std::string();
     Status done =
         altered ? write_cluster_file(standby, path, with_server_settings(*altered, settings), 0600) : altered.error();
     done = done ? stop_cluster(standby) : done;
-    return done ? status_of_program(program_output({"systemctl", "start", standby.unit()})) : done;
+    return done ? start_standby(record.plan) : done;
+}
+
+Status start_standby(const JoinPlan &plan) {
+    const auto cluster = find_planned_standby(plan);
+    return cluster ? status_of_program(program_output({"systemctl", "start", cluster->unit()})) : cluster.error();
+}
+
+// The site's roles and passwords may be newer than the standby's data, so this logs in as the cluster's owner.
+std::string position_needed_from_primary(const JoinPlan &plan) {
+    const char *query = "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' + 1 "
+                        "WHERE pg_last_wal_receive_lsn() IS NOT NULL AND current_setting('restore_command') = ''";
+    const auto cluster = find_planned_standby(plan);
+    const auto said = cluster ? query_cluster(*cluster, "postgres", query) : cluster.error();
+    const uint64_t position = said ? number_or_zero<uint64_t>(said->substr(0, said->find('\n'))) : 0;
+    return position == 0 ? "" : fmt::format("{:X}/{:X}", position >> 32, position & 0xFFFFFFFF);
 }
 
 bool has_server_data(const std::string &data_directory) { return path_exists(data_directory + "/global/pg_control"); }

@@ -22,6 +22,10 @@ Status check_server_plan(const JoinDecision &decision, const PrimaryDescription 
 Status prepare_empty_cluster(const JoinRecord &record);
 // Restarts an existing standby with the settings that a site needs, and with the site's replication login.
 Status adopt_standby(const JoinRecord &record);
+Status start_standby(const JoinPlan &plan);
+// Returns a position in the WAL segment that the standby needs next. Returns an empty string if the standby does not
+// answer, has not asked the primary for WAL yet, or may get the segment from an archive.
+std::string position_needed_from_primary(const JoinPlan &plan);
 
 bool has_server_data(const std::string &data_directory);
 
