@@ -18,9 +18,9 @@ TABLESPACE = "install -d -o postgres -m 700 /srv/space"
 LOCALE = "cp -r /usr/lib/locale/C.utf8 /usr/lib/locale/xx_XX.utf8"
 
 
-def found_site(machine) -> str:
+def found_site(machine, options: str = f"--address={VIRTUAL_ADDRESS}") -> str:
     """Returns the command for the other machines."""
-    said = machine.run(f"pgbalancer init --cluster --yes --address={VIRTUAL_ADDRESS}").stdout
+    said = machine.run(f"pgbalancer init --cluster --yes {options}").stdout
     return re.findall(r"pgbalancer join \S+ \S+$", said, re.MULTILINE)[-1]
 
 
@@ -66,7 +66,9 @@ def check_refusals(db1, db2, command: str) -> None:
     check_refusal(db1, db2, command, "missing locales: xx_XX.utf8", "missing extensions: pg_trgm")
     db2.run(f"mv /srv/{Path(control).name} {control}; {LOCALE}")
     check_refusal(db1, db2, command, 'tablespace in "/srv/space"')
-    db2.run(f"{TABLESPACE}; mkdir /srv/small; mount -t tmpfs -o size=64m small /srv/small")
+    db2.run(f"{TABLESPACE}; mkdir /srv/space/lost+found")
+    check_refusal(db1, db2, command, 'tablespace in "/srv/space"')
+    db2.run("rmdir /srv/space/lost+found; mkdir /srv/small; mount -t tmpfs -o size=64m small /srv/small")
     check_refusal(db1, db2, f"{command} --cluster-name=b --port=5433 --data-directory=/srv/small/b", "where 64 MB are free")
     check_refusal(db1, db2, f"{command} --cluster-name=b", "choose another port")
     check_refusal(db1, db2, f"{command} --cluster-name=a-b --port=5433", "a hyphen in its name")
@@ -83,7 +85,7 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
     [db1] = machines.add()
     db1.run(f"{TABLESPACE}; {LOCALE}")
     db1.query("CREATE TABLESPACE space LOCATION '/srv/space'; CREATE DATABASE shop; ALTER SYSTEM SET work_mem = '7MB';"
-              "ALTER SYSTEM SET max_connections = 150")
+              "ALTER SYSTEM SET max_connections = 150; ALTER SYSTEM SET archive_mode = on; ALTER SYSTEM SET archive_command = 'true'")
     db1.query("CREATE EXTENSION pg_trgm; CREATE COLLATION own (locale = 'xx_XX.utf8'); CREATE TABLE orders (name text COLLATE own) "
               "TABLESPACE space; INSERT INTO orders SELECT generate_series(1, 100000)", dbname="shop")
     db1.write(f"{db1.config_directory}/conf.d/tuning.conf", "random_page_cost = 1.5\n")
@@ -97,6 +99,7 @@ def test_three_commands_make_a_site_of_a_server_with_data(no_machines):
         check_refusals(db1, db2, command)
         said = join(db2, command, terminal=True, input="y\n")
         assert "2 members and 2 servers, and no protection yet" in said and "Ready" not in said
+        assert "make sure that archive_command works" in said
         aside = re.search(r"move its files to (\S+)", said)[1]
         db2.run(f"test -s {aside}/global/pg_control -a -s {aside}/configuration/postgresql.conf")
 
@@ -181,9 +184,16 @@ def test_a_standby_is_adopted_a_witness_votes_and_a_failover_does_not_wait_for_a
 
     db3, db4 = machines.add(2)
     db3.run(f"pg_dropcluster --stop {db3.version} main")
+    assert READY.format(3, 2) in join(db3, f"{command} --no-server")
+    db1.query("CREATE ROLE client LOGIN PASSWORD 'secret'")
+    machines.connect(db3.address, 9999, user="client", password="secret", dbname="postgres").execute("SELECT 1").connection.close()
+    assert f"{db3.address} is removed" in db1.run("pgbalancer remove db3").stdout
     assert READY.format(3, 2) in join(db3, f"{command} --witness")
     assert db3.run("pg_lsclusters -h").stdout == ""
+    assert "(member 2)" in db3.run("pgbalancer remove --dry-run db3").stdout
 
+    on_each(machines, lambda machine: machine.run(TABLESPACE))
+    db1.query("CREATE TABLESPACE space LOCATION '/srv/space'")
     db4.query("CREATE TABLE own AS SELECT 'mine' AS owner")
     wrap_copy(db4, '[ ! -e /srv/slow ] || set -- "$@" --max-rate=32k')
     command = f"{db3.run('pgbalancer token').stdout.strip()} --cluster-name=site --port=5433"
@@ -196,5 +206,30 @@ def test_a_standby_is_adopted_a_witness_votes_and_a_failover_does_not_wait_for_a
     await_text(db4, "/root/said", "to continue")
     print(db4.read("/root/said"))
     db4.run("rm /srv/slow")
-    assert "not fully protected: pgbalancer on db1 does not answer" in join(db4, command)
+    said = join(db4, command)
+    assert "not fully protected: pgbalancer on db1 does not answer" in said and "archive_command" not in said
     assert db4.run("psql -XAt -p 5433 -c 'TABLE during_the_copy' && psql -XAt -p 5432 -c 'TABLE own'", user="postgres").stdout == "mine\n"
+
+
+def test_over_ipv6_a_removed_standby_that_cannot_catch_up_gets_a_new_copy(machines):
+    db1, db2, db3 = machines
+    on_each(machines, lambda machine: machine.run(f"ip address add 2001:db8::{machine.number + 1}/64 dev eth0 nodad"))
+    command = found_site(db1, "--host=2001:db8::1 --address=2001:db8::100")
+    assert "make db2 (2001:db8::2) a member" in join(db2, command)
+    assert READY.format(3, 3) in join(db3, command)
+
+    db1.run("pgbalancer remove db3")
+    db1.query("CREATE TABLE missed (n int)")
+    oldest = db1.query("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    recycle = "INSERT INTO missed VALUES (1); DO 'BEGIN PERFORM pg_switch_wal(); END'; CHECKPOINT"
+    await_condition(lambda: db1.query(f"{recycle}; SELECT min(name) > '{oldest}' FROM pg_ls_waldir()") == "t", 60, interval=2)
+    db3.run(f"touch {db3.data_directory}/base/old")
+    assert "has removed WAL" in (said := join(db3, command, check=False)) and "add --yes" in said
+    db3.run(f"test -e {db3.data_directory}/base/old && systemctl stop {db3.postgres_unit}")  # as an interrupted copy leaves it
+    assert READY.format(3, 3) in join(db3, f"{command} --yes")
+    assert db3.query("SELECT count(*) > 0 FROM missed") == "t"
+
+    db1.query("CREATE ROLE client LOGIN PASSWORD 'secret'")
+    db1.run("bctl switchover 2")
+    writable = "psql -XAt postgres://client:secret@[2001:db8::100]:9999/postgres -c 'CREATE TEMP TABLE t ()' -c 'SELECT inet_server_addr()'"
+    assert db2.run(writable).stdout.split()[-1] == "2001:db8::3"
