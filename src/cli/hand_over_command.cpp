@@ -15,7 +15,6 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
-#include <poll.h>
 #include <thread>
 #include <unistd.h>
 
@@ -69,14 +68,12 @@ class HandOver {
         request.kind = kind;
         request.node = node;
         request.schedule = operation;
-        pollfd readable{.fd = channel_.fd(), .events = POLLIN, .revents = 0};
-        if (!channel_.send(ControlType::request, std::as_bytes(std::span(&request, 1))) ||
-            poll(&readable, 1, static_cast<int>(kHandOverAnswerTime.count())) <= 0) {
-            return Error{"pgbalancer does not answer"};
+        const auto received = send_and_receive(channel_, request, {}, static_cast<int>(kHandOverAnswerTime.count()));
+        if (!received) {
+            return received.error();
         }
-        const auto received = channel_.receive();
-        const auto answer = received && *received ? (*received)->body_as<AnswerBody>() : std::nullopt;
-        return answer ? Result<AnswerBody>(*answer) : Error{"pgbalancer exited before it answered"};
+        const auto answer = received->body_as<AnswerBody>();
+        return answer ? Result<AnswerBody>(*answer) : Error{"could not understand pgbalancer's answer"};
     }
 
     Result<AnswerBody> request_switchover() { return ask(RequestKind::hand_over, to_integer(server_.id), 0); }
