@@ -55,6 +55,8 @@ class Bouncer(_Target):
         self.arguments = [*arguments, self.ini_path]
         self.environment = os.environ | {"PGBALANCER_CONF_NUM_INIT_CHILDREN": str(workers)} | (environment or {})
         self.process: Any = None  # the Popen, once the pooler was started
+        if not oracle:
+            crashes.watch(self.directory)  # a test may start it as a daemon
         self._programs = session.make("bin")
         self._log_path, self._log_began = self.directory / "stderr", 0
         primary = cluster.primary

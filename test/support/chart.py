@@ -15,7 +15,7 @@ import psycopg
 import pytest
 import yaml
 
-from . import processes
+from . import crashes, processes
 from .examples import code_blocks
 from .paths import BUILD, ROOT, pgbalancer_binary
 from .ports import free_port
@@ -92,10 +92,12 @@ class Pod:
         local |= {"WORK_DIR": directory, "PID_FILE_NAME": directory / "pid", "UNIX_SOCKET_DIRECTORIES": directory}
         self.environment = {name: value.replace(mounts["login"], str(directory)) for name, value in variables_of(objects).items()}
         self.environment |= {f"PGBALANCER_CONF_{name}": str(value) for name, value in local.items()}
+        self.environment |= {name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}
         self.environment["PATH"] = f"{directory}:{os.defpath}"
         with open(directory / "log", "w") as log:
             argv = [directory / "pgbalancer", "--foreground"]
             self.process = processes.spawn(argv, env=self.environment, death_signal=signal.SIGQUIT, stderr=log)
+        crashes.watch(directory, self.process)
 
     def mount(self, **changes: str) -> None:
         """Replaces the Secret's files as the kubelet does: all at once, by a link to a new directory."""

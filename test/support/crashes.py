@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 _SIGNALS = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS, signal.SIGTRAP)
-_HANGS = ("; killing the process", "WARNING: killing ")
+_HANGS = ("; killing the process", "WARNING: killing ", "WARNING killing ")
 _SIGNS = (": assertion failed: ", *_HANGS, *(f" was killed by signal {int(number)} " for number in _SIGNALS))
 # No test learns a daemon's exit status, but its workers log this when it has died.
 _LOST_DAEMON = "lost the connection to the supervisor process"

@@ -40,6 +40,15 @@ def test_a_crashed_daemon_is_found(make_balancer):
     assert "lost the connection to the supervisor" in line
 
 
+def test_a_crashed_daemon_named_pgbouncer_is_found(make_bouncer):
+    bouncer = make_bouncer(start=False, workers=1, pidfile="own.pid", logfile="own.log")
+    assert bouncer.run("-d", bouncer.ini_path).returncode == 0
+    await_condition(lambda: "process up" in (bouncer.directory / "own.log").read_text())
+    os.kill(int((bouncer.directory / "own.pid").read_text().split()[0]), signal.SIGABRT)
+    (line,) = await_condition(crashes.found)
+    assert "lost the connection to the supervisor" in line
+
+
 def test_a_crash_during_a_shutdown_is_logged(make_balancer, dbname):
     balancer = make_balancer(log_min_messages="notice", num_init_children=1)
     with contextlib.closing(balancer.connect(dbname=dbname)) as session:
