@@ -141,6 +141,7 @@ check-postgres: $(PROGRAMS)
 
 # A sanitizer's reports go to files, because the supervisor would only see that a worker has died. UBSan runs together with ASan:
 # alone, it reads its options too late, after the process title has overwritten the environment.
+# A process of another account cannot write its report. It still aborts, and its test fails for the crash.
 # ASan warns of any use of swapcontext(), which the simulation of clusters needs. A file with only that warning is no report.
 swapcontext_warning := 'WARNING: ASan .* support makecontext'
 asan: SANITIZER := address
@@ -148,7 +149,7 @@ ubsan: SANITIZER := address,undefined
 asan ubsan:
 	+@$(submake) BUILD=build/$@ SANITIZE=$(SANITIZER) all unit-tests
 	@rm -f build/$@/report.*
-	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:quarantine_size_mb=8 UBSAN_OPTIONS=print_stacktrace=1 \
+	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:abort_on_error=1:quarantine_size_mb=8 UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1 \
 	PGBALANCER_TEST_PATIENCE=$${PGBALANCER_TEST_PATIENCE:-4} \
 	$(MAKE) BUILD=build/$@ SANITIZE=$(SANITIZER) check-unit check-system; status=$$?; \
 	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
@@ -220,11 +221,12 @@ areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.p
 installed_postgres = $$(pg_config --version | grep -oE "[0-9]+" | head -1)
 older_versions := pg13 pg14 pg16 pg17
 STAGES ?= simulation postgres pg18 $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image fuzz ubsan
+# Tests are skipped if their programs are missing, so no stage runs unless these installations succeed.
 check-long: deps
-	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
-	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$(installed_postgres)-pgq3
-	-@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
-	-@scripts/install-chart-tools
+	@scripts/install-dependencies all chromium chromium-driver python3-selenium
+	@scripts/install-dependencies all kea-admin python3-pgq postgresql-$(installed_postgres)-pgq3
+	@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
+	@scripts/install-chart-tools
 	+@MAKE=$(MAKE) scripts/run-stages build/long "$(FROM_STAGE)" $(STAGES)
 
 stage-simulation stage-postgres:
