@@ -165,7 +165,7 @@ class SiteDrafter {
     std::vector<std::string> nodes_in_file() const {
         std::vector<std::string> names;
         for (const auto &[name, source] : former_.file.sources.by_name) {
-            if (is_node_parameter(name)) {
+            if (is_node_parameter(name) && former_.file.sets(name)) { // an inherited value stays with its global one
                 names.push_back(name);
             }
         }

@@ -156,6 +156,7 @@ def test_a_plain_installation_with_a_standby_becomes_a_site(no_machines):
     check_writes(no_machines)
     assert primary.run("bctl config get log_connections").stdout.split().count("on") == 1
     assert not re.search("^backend_hostname", primary.read(CONF), re.MULTILINE)
+    assert "health_check_" not in primary.read(OVERRIDES), "the nodes would miss a change of the password in the file"
     await_condition(lambda: "node 1 would be promoted" in primary.run("pgbalancer ctl forecast").stdout, 60)
 
     standby.run(f"rm {CONF}; pgbalancer join db1.example.com {token_in(said)}")
