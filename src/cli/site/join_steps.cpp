@@ -207,8 +207,9 @@ class StandbyBuilder {
         if (const Status ready = check_primary(); !ready) {
             return ready.error();
         }
-        const auto begun =
-            session_.api().change("POST", fmt::format("nodes/{}/recovery", record_.admission.number), Json::object());
+        // A standby that refuses the health check's login may still count as receiving WAL.
+        const auto begun = session_.api().change("POST", fmt::format("nodes/{}/recovery", record_.admission.number),
+                                                 Json::object({{"force", replaces_data}}));
         return begun ? Result<Json>(*begun) : Error{begun.error().message};
     }
 

@@ -219,6 +219,10 @@ def test_over_ipv6_a_removed_standby_that_cannot_catch_up_gets_a_new_copy(machin
     assert READY.format(3, 3) in join(db3, command)
 
     db1.run("pgbalancer remove db3")
+    names = "(health_check|auth|cluster_admin|replication)_password"
+    change_passwords = f"sed -i -E 's/^({names}) .*/\\1 = changed/' {hand_written.CONFIGURATION}"
+    db1.run(f"{change_passwords} && pgbalancer init")  # so the removed standby refuses the site's logins
+    db2.run(f"{change_passwords} && bctl reload")
     db1.query("CREATE TABLE missed (n int)")
     oldest = db1.query("SELECT pg_walfile_name(pg_current_wal_lsn())")
     recycle = "INSERT INTO missed VALUES (1); DO 'BEGIN PERFORM pg_switch_wal(); END'; CHECKPOINT"
