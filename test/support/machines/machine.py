@@ -150,7 +150,10 @@ class Machine:
             if process.poll() is not None:
                 raise RuntimeError(f"{self.name} does not boot: {(self._folder / 'console').read_text()}")
             first = next(iter(processes.children(process.pid)), 0)
-            is_systemd = first and Path(f"/proc/{first}/comm").read_text() == "systemd\n"
+            try:
+                is_systemd = first and Path(f"/proc/{first}/comm").read_text() == "systemd\n"
+            except (FileNotFoundError, ProcessLookupError):  # a command that the shell runs before unshare
+                return 0
             return first if is_systemd and Path(f"/proc/{first}/root/run/systemd/private").exists() else 0
 
         self._systemd = await_condition(systemd_listens, 60)
