@@ -432,7 +432,7 @@ ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
     std::vector<int> wakeups;
     std::ranges::transform(wakeups_, std::back_inserter(wakeups), &UniqueFd::get);
     keep(spec, wakeups);
-    spec.body = [this, &control, listeners, wakeups] {
+    spec.body = [&, listeners, wakeups] {
         if constexpr (PGBALANCER_HAS_WATCHDOG == 0) {
             return 0; // unreachable: a build without the watchdog refuses use_watchdog
         } else {
