@@ -62,7 +62,7 @@ Result<std::string> program_output(const std::vector<std::string> &words, const 
 // Likewise, as another account.
 Result<std::string> program_output_as(const std::string &account, std::vector<std::string> words,
                                       const ProgramEnvironment &environment = {});
-// For a program whose output is of no interest.
+// Discards the output of a program, and keeps its error.
 inline Status status_of_program(const Result<std::string> &output) { return output ? Status(Ok{}) : output.error(); }
 // Runs pg_ctlcluster, past the cluster's unit.
 Status control_cluster(const DebianCluster &cluster, const char *action);
