@@ -274,6 +274,8 @@ def installed(site: Site, primary: Machine, name: str = "pool"):
         machine.run(INSTALL_PGBALANCER)
         yield machine
         machine.attempt("pgbalancer stop -m fast")
+    if primary.ask("SELECT pg_is_in_recovery()", "db1"):  # a test with servers of its own has switched over
+        return
     # A later `init` refuses to change the passwords of roles that are in use.
     in_use = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename ~ '^pgbalancer'"
     await_condition(lambda: primary.ask(in_use, "db1") == 0)

@@ -107,6 +107,7 @@ def test_an_operation_may_wait_for_a_command_but_not_stand_still(moving, guard):
 
 
 @pytest.mark.long
+@pytest.mark.crashes
 def test_a_pause_of_the_machine_kills_no_child(make_balancer):
     """The pause is longer than the limit: it lasts until another pgbalancer has replaced a worker twice."""
     paused, clock = make_balancer(child_response_timeout="3s"), make_balancer(child_response_timeout="3s")
