@@ -15,6 +15,7 @@ from loads import Load
 from proxies import DATABASE, USER, PgBalancer, PgBouncer, Proxy, Setup, Unavailable
 from support import frontend, workloads
 from support.freshness import Sessions
+from support.paths import postgres_major
 from support.postgres import PostgresCluster
 from support.server_logs import ServerLogs
 from support.waiting import await_catalog
@@ -27,7 +28,7 @@ _FIRST_SIGHT = [
     replace(workloads.ORM_SHAPES, name="first-sight-orm", shapes=10**12),
     replace(workloads.SHORT_SHAPES, name="first-sight-short", shapes=10**12),
 ]
-_WORKLOADS = {f"app-{workload.name}": [workload] for workload in workloads.WORKLOADS + workloads.WITH_STATE}
+_WORKLOADS = {f"app-{workload.name}": [workload] for workload in [*workloads.WORKLOADS, workloads.NEW_SYNTAX, *workloads.WITH_STATE]}
 _WORKLOADS[FIRST_SIGHT_CELL] = _FIRST_SIGHT
 ALL_CELLS = list(_WORKLOADS)
 
@@ -98,6 +99,8 @@ def _show_every_shape(balancer: PgBalancer, workload: Workload) -> None:
 @contextmanager
 def _servers(setup: Setup, workload: Workload) -> Iterator[Setup]:
     """The setup with new servers that have the workload's database."""
+    if postgres_major() < workload.since_postgres:
+        raise Unavailable(f"it needs PostgreSQL {workload.since_postgres}")
     if missing := workloads.missing_extensions(setup.cluster.primary, workload.extensions):
         raise Unavailable(f"the server lacks {', '.join(missing)}")
     cluster = PostgresCluster(setup.session, standbys=workload.standbys, **_SERVER_SETTINGS)

@@ -25,6 +25,7 @@ MIGRATION_THROUGHPUT = 0.8  # × the rate before the migration
 MIXED_ON_STANDBY, POSITIONS_CORE_SHARE, STANDBYS_GAIN = 0.9, 0.03, 2.4
 SHOP_ON_STANDBY = 0.9  # of the reads of tables that were not just written
 EQUAL = 0.05  # a difference from pgbouncer that counts as none
+NEW_SYNTAX_THROUGHPUT = 0.95  # × that of pgbouncer
 APPLICATION_SERVER_CPU = 1.1  # × that with pgbouncer
 FIRST_SIGHT_CPU = 1 / 3  # × that of the earlier pgbalancer
 WITH_STATE = ("tenants", "discard", "npgsql", "asyncpg", "set", "set-config", "audit", "connect", "behind-pgbouncer")
@@ -208,6 +209,7 @@ def application_verdicts(samples: Samples) -> list[Verdict]:
     return [
         *(judge(name) for name in names for judge in (as_fast, spares_server)),
         *map(as_cheap, AS_PGBOUNCER),
+        verdict("new-syntax", f"throughput ≥ {NEW_SYNTAX_THROUGHPUT} × pgbouncer's", "tps", NEW_SYNTAX_THROUGHPUT),
         first_sight("orm"),
         first_sight("short"),
     ]

@@ -33,6 +33,7 @@ class Workload:
     for_pgbouncer: str = ""  # the one Query that replaces `first` and `statements`, since pgbouncer does not keep settings
     shapes: int = 0  # how many values :shape takes
     extensions: tuple[str, ...] = ()
+    since_postgres: int = 0
     user: str = "app"
     settings: dict[str, Any] = field(default_factory=dict)  # of pgbalancer
     clients: int = 32
@@ -204,6 +205,10 @@ SEARCH_PATHS = Workload(
 FULL_POOL = Workload("full-pool", _COUNTERS + _ITEMS, (_UPDATE, *[_READ] * 4), standbys=1, cleanup=_VACUUM)
 COPY_OUT = Workload("copy-out", _ITEMS, ("COPY items TO STDOUT",))
 DYNAMIC = Workload("dynamic", _COUNTERS + _BUMP_IN, ("SELECT bump_in('counters', :id)",), cleanup=_VACUUM)
+# As Django writes JSONObject().
+NEW_SYNTAX = Workload(
+    "new-syntax", _ITEMS, ("SELECT JSON_OBJECT((('a')::text) VALUE price RETURNING JSONB) FROM items WHERE id = :id",), since_postgres=16
+)
 VOUCHED = replace(DYNAMIC, name="dynamic-vouched", settings={"stateless_function_list": "bump_in"})
 
 # Workloads that leave state in the session, or seem to. Each is also run by a superuser.
