@@ -142,7 +142,7 @@ bool choose_route(Session &session, RoutingNeed &need, size_t bytes) {
         }
         note_route(memory, route, nodes);
     }
-    session.node_choice.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
+    session.node_choice.choose(route, nodes.primary(), bytes, need.only_reads() && session.transaction.none());
     // A busy table takes only this read to the primary, and the transaction stays deferred.
     if (session.transaction.deferred() && need.standby && !need.opens_on_primary && route.node >= 0 &&
         (route.table != kNoTable || precedes_custom_setting(session, need, route.reason))) {
@@ -314,7 +314,7 @@ class BatchScan {
     // the primary, or if the client has stalled. Returns false to wait for the rest.
     bool read(std::string_view data, size_t &bytes) {
         BatchReader reader(data);
-        while (need_.standby || (need_.hintable && need_.hint != RoutingHint::none)) {
+        while (need_.only_reads() || (need_.hintable && need_.hint != RoutingHint::none)) {
             const BatchReader::Step step = reader.next();
             if (step == BatchReader::Step::incomplete && !has_flush_ && !session_.buffer.is_cut()) {
                 return false;

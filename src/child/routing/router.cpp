@@ -305,6 +305,7 @@ void RoutingNeed::merge(const RoutingNeed &other) {
     if (standby && !other.standby) {
         why = other.why;
     }
+    unparsed_read = (unparsed_read && other.only_reads()) || (standby && other.unparsed_read);
     standby &= other.standby;
     hintable &= other.hintable;
     changes |= other.changes;

@@ -40,6 +40,7 @@ struct RoutingNeed {
     bool may_be_long = false;                // avoids a standby that cancels long reads
     bool opens_on_primary = false;           // on the primary, the read opens the deferred transaction
     bool sets_for_session = false;           // with `sets_locally`: a commit makes the setting last
+    bool unparsed_read = false;              // `standby` is false only because a read was judged by its words
     RoutingHint hint = RoutingHint::none;
     ShortNodeNumber hint_node{0};
     bool ticket = false;      // a hint names a ticket; the caller reads it from the text and sets visible_lsn
@@ -50,6 +51,8 @@ struct RoutingNeed {
     // For a strict read: a standby must have replayed all that the primary had flushed at this time.
     int64_t arrival_us = 0;
 
+    // Whether the request may run again if its server connection is lost.
+    bool only_reads() const { return standby || unparsed_read; }
     // Adds another statement's need. A batch is one implicit transaction, so it needs what any of its statements needs.
     void merge(const RoutingNeed &other);
     bool operator==(const RoutingNeed &) const = default;

@@ -128,6 +128,12 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool know
         need.why = RouteReason::not_shown;
         return need;
     }
+    if (what.by_words) { // newer syntax may depend on the node, as SYSTEM_USER does
+        need.standby = need.hintable = false;
+        need.why = RouteReason::unreadable;
+        need.changes = !what.only_queries || (effects & ~kReadEffects) != 0;
+        return need;
+    }
     if (what.only_sets_locally && (effects & ~(kSetsLocally | kVolatile)) == 0) {
         need.standby = need.hintable = false; // need_of() allows a standby in a deferred transaction
         need.why = what.only_queries ? RouteReason::volatile_call : RouteReason::session;
@@ -206,7 +212,7 @@ RoutingNeed RoutingRules::need_by_function_lists(const Classification &what, uin
         (std::ranges::any_of(what.functions, writes) || std::ranges::any_of(what.builtins, writes))) {
         return listed;
     }
-    if (read_only_functions_.empty() || what.functions.empty()) {
+    if (read_only_functions_.empty() || what.functions.empty() || what.by_words) {
         return routing_need(what, effects, facts.knows(what));
     }
     // A listed read-only function needs no catalog facts. Any user function that is not listed counts as a write.
@@ -244,6 +250,8 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
         need.standby = true;
         need.why = RouteReason::balanced;
     }
+    need.unparsed_read =
+        need.why == RouteReason::unreadable && !need.changes && (statement.effects(facts) & ~uint32_t{kNow}) == 0;
     need.uses_now |= need.standby && has_now_literal(text);
     if (need.standby && !primary_queries_.empty()) {
         const std::string_view query = trimmed_statement(text); // pgpool's patterns may expect one semicolon

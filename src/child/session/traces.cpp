@@ -97,7 +97,7 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
     const PendingDdl &ddl = session.this_lease.pending->ddl;
     const bool runs = what.kind == StatementKind::multiple
                           ? !what.written.empty() || what.verbs[static_cast<size_t>(StatementVerb::select)] > 0 ||
-                                (what.effects & kRunsCode) != 0
+                                (what.effects & kRunsCode) != 0 || what.by_words
                           : what.kind != StatementKind::ddl || what.runs_query;
     if (!ddl.redefines() || !runs || (what.relations.empty() && what.functions.empty() && what.builtins.empty())) {
         return false;

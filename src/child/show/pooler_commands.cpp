@@ -293,8 +293,8 @@ PoolerCell explained_remedy(const CommandContext &context, CachedStatement &stat
     } else if (what.only_queries || reason == RouteReason::unreadable) {
         text = remedy_for(Occurrence::on_primary, route_reason_text(reason)).text();
     }
-    if (is_probed && reason != RouteReason::unreadable) {
-        const std::string cause = probe_cause(what, statement.effects(context.facts), context.facts);
+    const std::string cause = is_probed ? probe_cause(what, statement.effects(context.facts), context.facts) : "";
+    if (is_probed && cause != "unreadable") {
         text += " " + remedy_for(Occurrence::probe, probe_name(cause)).text();
     }
     return trimmed(text).empty() ? std::nullopt : PoolerCell(visible(trimmed(text)));

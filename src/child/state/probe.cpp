@@ -27,6 +27,9 @@ std::string probe_cause(const Classification &what, uint32_t effects, const Cata
     }
     if ((effects & ~what.effects & kOpaque) != 0) {
         const std::string_view function = facts.opaque_function(what);
+        if (what.by_words && facts.knows(what) && !facts.snapshot().functions.contains(std::string(function))) {
+            return "unreadable"; // the name may be a key word
+        }
         return !facts.knows(what) ? "catalog unknown" : function.empty() ? "other" : "function " + visible(function);
     }
     if ((effects & (kSetsSetting | kResets | kPinSetting)) != 0) {

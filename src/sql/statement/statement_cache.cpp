@@ -2,6 +2,7 @@
 
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"
+#include "sql/statement/word_classifier.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_scanner.h"
 
@@ -35,9 +36,22 @@ bool ends_with_generated_name(const Classification &what) {
     return what.kind == StatementKind::savepoint || (what.kind == StatementKind::deallocate && !what.name.empty());
 }
 
+// Classifies a text by the grammar. If that fails, a query or a row change is classified by its words.
+Classification classify_any_syntax(std::string_view sql, LexRules rules) {
+    Classification what = classify_text(sql, rules);
+    auto words = what.kind == StatementKind::unknown ? classify_query_words(sql, rules) : std::nullopt;
+    if (!words) {
+        return what;
+    }
+    words->hint = what.hint;
+    words->hint_node = what.hint_node;
+    words->hint_ticket = what.hint_ticket;
+    return std::move(*words);
+}
+
 Classification classify_outline(const Outline &outline, LexRules rules) {
     if (outline.covers == Outline::Covers::grammar) {
-        return classify_text(outline.text, rules);
+        return classify_any_syntax(outline.text, rules);
     }
     Classification what = classify_unparsed(outline.text);
     what.effects |= outline.keeps_state ? kPinSession : kNoEffect;
@@ -47,7 +61,8 @@ Classification classify_outline(const Outline &outline, LexRules rules) {
 } // namespace
 
 CachedStatement::CachedStatement(std::string_view sql, LexRules rules, std::unique_ptr<const Outline> outline)
-    : outline_(std::move(outline)), what_(outline_ ? classify_outline(*outline_, rules) : classify_text(sql, rules)),
+    : outline_(std::move(outline)),
+      what_(outline_ ? classify_outline(*outline_, rules) : classify_any_syntax(sql, rules)),
       shown_text_(without_constants(readable(sql), rules)),
       shape_(static_cast<uint16_t>(std::hash<std::string>{}(shown_text_))) {
     // This key is no secret. A forged collision only adds up the figures of two statements.
@@ -65,7 +80,8 @@ CachedStatement::Memo &CachedStatement::add_memo(const CatalogFacts &facts) {
     Memo &memo = memos_[next_memo_];
     next_memo_ = static_cast<uint8_t>((next_memo_ + 1) % memos_.size());
     memo.stamp = facts.stamp();
-    memo.effects = what_.effects | facts.effects_of(what_);
+    memo.effects =
+        what_.effects | (what_.by_words ? facts.effects_of(with_optional_calls(what_)) : facts.effects_of(what_));
     memo.known = facts.knows(what_);
     memo.rules = memo.verdict = 0;
     memo.has_tables = false;
@@ -75,7 +91,11 @@ CachedStatement::Memo &CachedStatement::add_memo(const CatalogFacts &facts) {
 const StatementTables &CachedStatement::tables(const CatalogFacts &facts) {
     Memo &known = memo(facts);
     if (!known.has_tables) {
-        facts.tables_of(what_, known.tables);
+        if (what_.by_words) {
+            facts.tables_of(with_optional_calls(what_), known.tables);
+        } else {
+            facts.tables_of(what_, known.tables);
+        }
         known.has_tables = true;
     }
     return known.tables;

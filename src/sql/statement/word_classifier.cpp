@@ -1,11 +1,13 @@
 // word_classifier.cpp: finds what a text reads and changes from its tokens alone, without the grammar.
-#include "sql/classifier.h"
+#include "sql/statement/word_classifier.h"
 
+#include "sql/classifier.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
 
 #include <algorithm>
 #include <initializer_list>
+#include <iterator>
 #include <optional>
 #include <string>
 #include <vector>
@@ -27,21 +29,18 @@ class WordReader {
             if (in_body_ && tokens_[i].is_name()) {
                 what_.effects |= effects_of_name(i) | (begins_lasting_command(i) ? kOpaque : kNoEffect);
             }
-            if (tokens_[i].kind != SqlToken::Kind::word || at(i - 1).is(".")) {
-                continue;
-            }
-            next_ = i + 1;
-            note_write(tokens_[i], at(i - 1));
-            if (begins_statement(i) && at(i + 1).kind != SqlToken::Kind::symbol) {
-                next_ = i + 1;
-                note_command(tokens_[i]);
-            }
+            note_change(i);
         }
     }
 
-  private:
+  protected:
     // Returns token `i`, or a semicolon for positions before the first token and after the last.
     const SqlToken &at(size_t i) const { return i < tokens_.size() ? tokens_[i] : semicolon_; }
+    // Returns the name that ends with token `i`. It has its schema if `keeps_schemas_` is set.
+    std::string name_at(size_t i) const {
+        const bool has_schema = keeps_schemas_ && at(i - 1).is(".") && at(i - 2).is_name();
+        return has_schema ? at(i - 2).name() + '.' + at(i).name() : at(i).name();
+    }
     bool skip(std::initializer_list<std::string_view> choices) {
         const bool found = next_ < tokens_.size() && at(next_).is_any(choices);
         next_ += found ? 1 : 0;
@@ -57,13 +56,13 @@ class WordReader {
             next_ += 2;
         }
         if (at(next_).is_name()) {
-            names.push_back(at(next_++).name());
+            names.push_back(name_at(next_++));
         }
     }
     void take_filled_relation() {
         const size_t before = what_.written.size();
         take_relation(what_.written);
-        if (in_body_ && what_.written.size() > before) {
+        if (what_.written.size() > before) {
             what_.filled.push_back(what_.written.back());
         }
     }
@@ -149,10 +148,21 @@ class WordReader {
 
     // -- What a text changes.
 
+    void note_change(size_t i) {
+        if (tokens_[i].kind != SqlToken::Kind::word || at(i - 1).is(".")) {
+            return;
+        }
+        next_ = i + 1;
+        note_write(tokens_[i], at(i - 1));
+        if (begins_statement(i) && at(i + 1).kind != SqlToken::Kind::symbol) {
+            next_ = i + 1;
+            note_command(tokens_[i]);
+        }
+    }
     // Notes writing commands. They may occur in the middle of a statement, because of WITH and PL/pgSQL's loops.
     void note_write(const SqlToken &word, const SqlToken &before) {
         if (word.is("update")) {
-            note_update();
+            note_update(before.is_any({";", "(", ")"}));
         } else if (word.is_any({"insert", "merge"}) && skip({"into"})) {
             take_filled_relation();
         } else if (word.is("delete") && skip({"from"})) {
@@ -163,14 +173,15 @@ class WordReader {
             note_select_into();
         }
     }
-    // UPDATE counts only if a table, an optional alias and SET follow. This excludes FOR UPDATE, DO UPDATE, ON UPDATE.
-    void note_update() {
+    // Where a query may begin, UPDATE counts whatever follows its table. Elsewhere an optional alias and SET must
+    // follow. This excludes FOR UPDATE, DO UPDATE and ON UPDATE.
+    void note_update(bool may_begin_query) {
         std::vector<std::string> table;
-        if (!at(next_).is("set")) {
+        if (may_begin_query || !at(next_).is("set")) {
             take_relation(table);
             skip_all({"*", ")", "as"});
         }
-        if (!table.empty() && (at(next_).is("set") || at(next_ + 1).is("set"))) {
+        if (!table.empty() && (may_begin_query || at(next_).is("set") || at(next_ + 1).is("set"))) {
             what_.written.push_back(table.front());
         }
     }
@@ -229,9 +240,172 @@ class WordReader {
     const SqlToken semicolon_{SqlToken::Kind::symbol, ";"};
     bool in_body_;
     bool has_begin_;
+    bool keeps_schemas_ = false;
     Classification &what_;
     size_t next_ = 0;
 };
+
+// Collects the names, effects and written tables of a text of queries and row changes.
+class QueryWordReader : WordReader {
+  public:
+    QueryWordReader(const std::vector<SqlToken> &tokens, Classification &what) : WordReader(tokens, false, what) {
+        keeps_schemas_ = true;
+    }
+
+    // Returns false if the text has another kind of statement.
+    bool read_queries() {
+        for (size_t i = 0; i < tokens_.size(); i++) {
+            if (at(i - 1).is(";") && !at(i).is(";") && !begin_statement(i)) {
+                return false;
+            }
+            if (at(i).kind == SqlToken::Kind::symbol) {
+                note_symbol(i);
+            } else if (at(i).is_name()) {
+                note_key_word(i);
+                note_word(i);
+                note_change(i);
+            }
+        }
+        if (has_default_) {
+            what_.filled = what_.written;
+        }
+        return true;
+    }
+
+  private:
+    bool begin_statement(size_t i) {
+        while (at(i).is("(")) {
+            i++;
+        }
+        what_.verbs[static_cast<size_t>(StatementVerb::other)]++;
+        in_select_list_ = at(i).is("select");
+        return at(i).is_any({"select", "values", "table", "with", "update"}) ||
+               (at(i).is_any({"insert", "merge"}) && at(i + 1).is("into")) ||
+               (at(i).is("delete") && at(i + 1).is("from"));
+    }
+
+    void note_symbol(size_t i) {
+        const std::string_view symbol = at(i).is("!=") ? "<>" : at(i).text;
+        if (symbol == ".") {
+            in_value_ |= !at(i - 1).is_name();
+            return;
+        }
+        in_value_ = false;
+        if (symbol == "=>" || symbol.find_first_of(",()[].;:") != std::string::npos) {
+            return;
+        }
+        if (at(i - 1).is(".") && symbol == "*" && !at(i - 4).is("operator")) {
+            return;
+        }
+        const bool has_schema = at(i - 1).is(".") && at(i - 2).is_name() && at(i - 2).name() != "pg_catalog";
+        if (has_schema || !is_builtin_operator(symbol)) {
+            what_.operators.push_back((has_schema ? at(i - 2).name() + '.' : "") + std::string(symbol));
+        }
+    }
+
+    void note_key_word(size_t i) {
+        const SqlToken &word = at(i);
+        if (word.is("for") && at(i + 1).is_any({"update", "share", "no", "key"})) {
+            what_.effects |= kLocks;
+        } else if (word.is_any({"current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"})) {
+            what_.effects |= kNow;
+        } else if (word.is("into") && !at(i - 2).is_any({";", "(", ")"})) {
+            note_other_ddl(); // SELECT INTO, even after a column named merge
+        }
+        if (has_set_) {
+            what_.updated_columns.push_back(attribute_hash(word.name()));
+        }
+        has_set_ |= word.is("set");
+        has_default_ |= word.is("default");
+        in_select_list_ &= !word.is("from");
+    }
+
+    void note_word(size_t i) {
+        const std::string bare = at(i).name();
+        const bool follows_dot = at(i - 1).is(".");
+        in_value_ &= follows_dot;
+        what_.effects |= bare.starts_with("pg_temp") ? kPinTempObject : builtin_relation_effects(bare);
+        what_.reads_catalog |= builtin_reads_catalog(bare);
+        if (follows_dot) {
+            what_.attributes.push_back(attribute_hash(bare));
+        }
+        if (in_value_) { // (value).name may call name(value)
+            note_call(i, bare);
+            return;
+        }
+        // These are no objects: the first part of a dotted name, and table.column in a select list.
+        if (at(i + 1).is(".") || (in_select_list_ && follows_dot && at(i - 3).is(",") && at(i + 1).is(","))) {
+            return;
+        }
+        const std::string &name = what_.relations.emplace_back(name_at(i));
+        const SqlToken &before = at(follows_dot ? i - 3 : i - 1);
+        const bool has_arguments = at(i + 1).is("(");
+        const bool is_inserted = before.is("into") && at(follows_dot ? i - 4 : i - 2).is("insert");
+        if ((has_arguments && !is_inserted) || at(i).is("system_user")) {
+            note_call(i, name);
+        }
+        // A type follows a word or ::, or comes before a constant or its modifiers.
+        if (before.kind != SqlToken::Kind::symbol || before.is_any({"::", "."}) || has_arguments ||
+            at(i + 1).kind != SqlToken::Kind::symbol) {
+            what_.types.push_back(name);
+        }
+    }
+
+    void note_call(size_t i, const std::string &name) {
+        const std::string_view bare = name_without_schema(name);
+        const bool may_be_builtin = bare == name || name.starts_with("pg_catalog.");
+        const std::optional<uint32_t> effects = may_be_builtin ? builtin_function_effects(bare) : std::nullopt;
+        if (!effects) {
+            what_.functions.push_back(name);
+            return;
+        }
+        what_.builtins.emplace_back(bare);
+        what_.effects |= is_local_setting(i) ? kSetsLocally | kVolatile : *effects;
+    }
+    // A fingerprint keeps the TRUE only if set_config is not quoted. NULL resets the setting.
+    bool is_local_setting(size_t i) const {
+        return at(i).is("set_config") && sets_for_transaction(i) && !passes_null(i + 2);
+    }
+    // Whether the arguments that begin at token `i` have a NULL. Their parenthesis must be closed.
+    bool passes_null(size_t i) const {
+        int depth = 1;
+        for (; depth > 0 && !at(i).is("null"); i++) {
+            depth += at(i).is("(") ? 1 : at(i).is(")") ? -1 : 0;
+        }
+        return depth > 0;
+    }
+
+    bool in_select_list_ = false; // the statement begins with SELECT, and has had no FROM yet
+    bool in_value_ = false;       // the last dot selects a field of a value that is no name
+    bool has_set_ = false;
+    bool has_default_ = false;
+};
+
+// The effects that mean the same without a parse tree. For the others, a session needs the arguments or a probe.
+constexpr uint32_t kEffectsByWords = kNow | kNodeBound | kShowsSetting | kNamesPrepared | kVolatile | kLocks |
+                                     kSetsLocally | kPinSequence | kReadsSequenceState | kPinAdvisoryLock | kMayUnpin;
+// Bounds the lookups in the catalog.
+constexpr size_t kMaxQueryWords = 2000;
+
+// Fills in what follows from the names and effects.
+void complete_query_words(Classification &what) {
+    for (auto *names : {&what.functions, &what.builtins, &what.relations, &what.types, &what.operators, &what.written,
+                        &what.filled}) {
+        sort_unique(*names);
+    }
+    sort_unique(what.attributes);
+    sort_unique(what.updated_columns);
+    what.by_words = what.computes = true;
+    what.writes_relations = !what.written.empty();
+    // Newer syntax may write in further ways: UPDATE … FOR PORTION OF also inserts.
+    what.write_kinds = what.writes_relations ? kInserts | kUpdates | kDeletes : 0;
+    what.only_queries = !what.writes_relations;
+    what.pooler_setting = what.only_queries && (what.effects & kSetsLocally) != 0;
+    what.runs_query = what.verbs[static_cast<size_t>(StatementVerb::other)] == 1;
+    const bool only_reads =
+        what.only_queries && (what.effects & ~(kNow | kNodeBound | kShowsSetting | kNamesPrepared)) == 0;
+    what.kind = !what.runs_query ? StatementKind::multiple : only_reads ? StatementKind::read : StatementKind::write;
+}
 
 Classification read_words(std::string_view text, LexRules rules, bool in_body) {
     Classification what;
@@ -276,6 +450,33 @@ size_t start_of_ddl(std::string_view piece) {
 } // namespace
 
 Classification classify_words(std::string_view sql, LexRules rules) { return read_words(sql, rules, false); }
+
+std::optional<Classification> classify_query_words(std::string_view sql, LexRules rules) {
+    IgnoreTokens ignored; // unlike all_tokens(), scan_tokens() refuses a word that directly follows a number
+    const auto tokens = scan_tokens(sql, rules, ignored) ? all_tokens(sql, rules) : std::nullopt;
+    Classification what;
+    if (!tokens || !QueryWordReader(*tokens, what).read_queries()) {
+        return std::nullopt;
+    }
+    complete_query_words(what);
+    const auto is_settings = [](const std::string &name) { return name_without_schema(name) == "pg_settings"; };
+    const bool needs_probe = (what.effects & ~kEffectsByWords) != 0 || what.ddl_scope != DdlScope::none ||
+                             what.has_relation_ddl() || what.uses_unnamed_tables ||
+                             std::ranges::any_of(what.written, is_settings);
+    return needs_probe || what.relations.size() > kMaxQueryWords ? std::nullopt : std::optional(std::move(what));
+}
+
+Classification with_optional_calls(Classification words) {
+    const auto is_call = [](const std::string &name) {
+        return name.starts_with("pg_") || name.find('.') != std::string::npos;
+    };
+    const auto optional = std::stable_partition(words.functions.begin(), words.functions.end(), is_call);
+    std::move(optional, words.functions.end(), std::back_inserter(words.builtins));
+    words.functions.erase(optional, words.functions.end());
+    sort_unique(words.builtins);
+    words.by_words = false;
+    return words;
+}
 
 Classification classify_body(std::string_view body) { return read_words(body, {}, true); }
 
