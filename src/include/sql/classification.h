@@ -16,7 +16,7 @@
 namespace pgbalancer {
 
 // The kind of a text's statement. It is `multiple` for several statements, `empty` for none, and `unknown` if the
-// parser refuses the text (the server then reports any error itself).
+// parser refuses the text and its words do not show a query or row change. The server reports any syntax error itself.
 enum class StatementKind : uint8_t {
     unknown,
     empty,
@@ -230,7 +230,7 @@ struct Classification {
     bool rechecks_rows = false; // ALTER TABLE may run the table's checks: it changes a column's type, or `validates`
     bool validates = false;     // VALIDATE CONSTRAINT
     bool reads_catalog = false; // through a builtin function or type, so any DDL can change the result
-    bool by_words = false;      // classified without the grammar (classify_words()), so most names are not objects
+    bool by_words = false;      // classified without the grammar (word_classifier.cpp), so most names are not objects
 
     bool has_relation_ddl() const { return !temporary.empty() || !altered.empty() || !dropped.empty(); }
 };
