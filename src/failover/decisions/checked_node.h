@@ -72,6 +72,10 @@ inline std::vector<std::string> lines_of_answer(std::string_view answer) {
     return lines;
 }
 
+// The beginning of the message of the condition logical_slots. The slots' names follow.
+inline constexpr std::string_view kSlotsWouldBeMissing =
+    "after a promotion of this node, these logical replication slots would be missing: ";
+
 // ---- replication_conditions.cpp ----
 
 std::string alter_system_is_off(const CheckedNode &subject);

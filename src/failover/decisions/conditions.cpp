@@ -145,10 +145,23 @@ std::string lacks_logical_slots(const CheckedNode &subject) {
             lacking += (lacking.empty() ? "" : ", ") + slot;
         }
     }
-    return lacking.empty() || !subject.has_answer("logical_slots")
-               ? ""
-               : fmt::format("after a promotion of this node, these logical replication slots would be missing: {}",
-                             lacking);
+    return lacking.empty() || !subject.has_answer("logical_slots") ? ""
+                                                                   : fmt::format("{}{}", kSlotsWouldBeMissing, lacking);
+}
+
+std::string consumers_wait(const CheckedNode &subject) {
+    const std::string_view slots = subject.is_primary() ? subject.answer("idle_awaited_slots") : "";
+    return slots.empty() ? ""
+                         : fmt::format("logical consumers receive nothing, because synchronized_standby_slots names "
+                                       "slots that are missing or not in use: {}",
+                                       slots);
+}
+
+std::string consumers_get_ahead(const CheckedNode &subject) {
+    return subject.primary().answer("awaits_no_slot") == "true"
+               ? "after a failover to this node, logical consumers could miss changes: the primary's "
+                 "synchronized_standby_slots is empty"
+               : "";
 }
 
 std::string has_unlogged_tables(const CheckedNode &subject) {
@@ -468,13 +481,33 @@ constexpr Condition kConditions[] = {
      .problem = would_be_read_only,
      .hint = "remove the setting: a standby is read-only even without it"},
 
+    // A former primary's own failover slot is no copy, and is about to be dropped. PostgreSQL 17 added these columns.
     {.name = "logical_slots",
-     .query = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "
-              "WHERE slot_type = 'logical' AND NOT temporary",
+     .query =
+         "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots s, to_jsonb(s) fields "
+         "WHERE slot_type = 'logical' AND NOT temporary AND fields ->> 'invalidation_reason' IS NULL "
+         "AND NOT (pg_is_in_recovery() AND fields @> '{\"failover\": true, \"synced\": false}')",
      .hinders = kHindersPromotion,
      .warning = true,
      .problem = lacks_logical_slots,
      .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
+    {.name = "own_slot", .query = "current_setting('primary_slot_name')"}, // for use_slots, once the server is down
+    {.name = "idle_awaited_slots",
+     .query =
+         "SELECT string_agg(slot[1], ', ') "
+         "FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') slot "
+         "WHERE slot[1] NOT IN (SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND active) "
+         "AND EXISTS (SELECT FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true')",
+     .hinders = kHindersKeepingWal,
+     .problem = consumers_wait,
+     .hint = "start the slot's standby, or change the setting and reload the server"},
+    {.name = "awaits_no_slot",
+     .query = "current_setting('synchronized_standby_slots', true) = '' "
+              "AND EXISTS (SELECT FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true')",
+     .hinders = kHindersFailoverTo,
+     .warning = true,
+     .problem = consumers_get_ahead,
+     .hint = "use_slots maintains that setting; otherwise list the standbys' slots there"},
     // Only a warning, because the statistics may be old. A switchover runs its own test of the archiver.
     {.name = "failing_archiver",
      .query = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "

@@ -341,6 +341,11 @@ class SuccessorChoice {
         decide_by(
             "has the higher failover_priority", [&](const Candidate &c) { return priority_of(c) == priority; },
             [](const Candidate &) { return "another standby has as much WAL and a higher failover_priority"; });
+        const auto has_slots = [](const Candidate &c) { return !c.facts->lacks_slots; };
+        if (std::ranges::any_of(candidates_, has_slots)) {
+            decide_by("has the logical replication slots", has_slots,
+                      [](const Candidate &) { return "the standby lacks a logical replication slot"; });
+        }
         const auto weight_of = [](const Candidate &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(candidates_, {}, weight_of));
         decide_by(
@@ -588,6 +593,9 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_switchover) {
     facts.obstacle = obstacle_of(problems, facts.node, is_switchover ? kHindersSwitchoverTo : kHindersFailoverTo);
     facts.no_writes = is_switchover ? std::string() : obstacle_of(problems, facts.node, kHindersWritesAfterFailover);
+    facts.lacks_slots = std::ranges::any_of(problems, [&](const Problem &problem) {
+        return problem.node == facts.node && problem.condition == "logical_slots";
+    });
 }
 
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary) {

@@ -47,6 +47,18 @@ Status change_conninfo(RunningOperation &op, int node, const ConninfoOptions &op
     return op.execute(node, "SELECT pg_catalog.pg_reload_conf()");
 }
 
+Status add_missing_option(RunningOperation &op, int node, const std::string &keyword, const std::string &value) {
+    auto options = conninfo_at(op, node);
+    if (!options) {
+        return options.error();
+    }
+    if (options->empty() || std::ranges::count(*options, keyword, &ConninfoOption::keyword) > 0) {
+        return Ok{};
+    }
+    set_option(*options, keyword, value);
+    return change_conninfo(op, node, *options, fmt::format("set the {} in primary_conninfo to \"{}\"", keyword, value));
+}
+
 // Returns true if replication_password is the role's password on the primary.
 Result<bool> role_has_replication_password(RunningOperation &op) {
     const std::string &user = op.config.replication_user;
@@ -69,18 +81,11 @@ Result<bool> role_has_replication_password(RunningOperation &op) {
 } // namespace
 
 Status name_standby(RunningOperation &op, int node) {
-    auto options = conninfo_at(op, node);
-    if (!options) {
-        return options.error();
-    }
-    if (options->empty() ||
-        std::ranges::count(*options, std::string("application_name"), &ConninfoOption::keyword) > 0) {
-        return Ok{};
-    }
-    const std::string &name = op.backend(node).application_name;
-    set_option(*options, "application_name", name);
-    return change_conninfo(op, node, *options,
-                           fmt::format("set the application_name in primary_conninfo to \"{}\"", name));
+    return add_missing_option(op, node, "application_name", op.backend(node).application_name);
+}
+
+Status add_database_to_conninfo(RunningOperation &op, int node) {
+    return add_missing_option(op, node, "dbname", admin_login(op.config).database);
 }
 
 Status pass_on_replication_password(RunningOperation &op) {

@@ -95,14 +95,7 @@ class NodeSlots {
 
     // Finds the primary and its standbys. Returns false without the primary.
     bool ask_servers() {
-        std::vector<int> nodes = {op_.operation.node};
-        for (int node = 0; node < op_.node_count(); node++) {
-            const NodeSnapshot seen = op_.snapshot(node);
-            if (node != nodes.front() && seen.status != NodeStatus::removed && seen.status != NodeStatus::down &&
-                !seen.many_servers) {
-                nodes.push_back(node);
-            }
-        }
+        const std::vector<int> nodes = reachable_nodes(op_, op_.operation.node);
         const auto statement = [](int) { return fmt::format(kNodeSlotsQuery, kNodeSlotPrefix); };
         for (const ServerQuery &query : op_.query_nodes(nodes, statement, kStatementTime)) {
             if (query.answer && !query.answer->empty() && query.answer->front().size() == kNodeSlotsColumns) {
@@ -241,11 +234,27 @@ class NodeSlots {
 
 } // namespace
 
+std::vector<int> reachable_nodes(const RunningOperation &op, int primary) {
+    std::vector<int> nodes = {primary};
+    for (int node = 0; node < op.node_count(); node++) {
+        const NodeSnapshot seen = op.snapshot(node);
+        if (node != primary && seen.status != NodeStatus::removed && seen.status != NodeStatus::down &&
+            !seen.many_servers) {
+            nodes.push_back(node);
+        }
+    }
+    return nodes;
+}
+
 SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_slots) {
     const auto surroundings = real_surroundings(context);
     RunningOperation op(context, *surroundings);
     const LogLevel error_level = previous == SlotRound::failed ? LogLevel::debug : LogLevel::warning;
     SlotRound result = has_slots ? NodeSlots(op, error_level).run() : SlotRound::removed;
+    if (const Status kept = has_slots ? keep_failover_slots(op) : Ok{}; !kept) {
+        log_at(error_level, "use_slots: {}", kept.error().message);
+        result = SlotRound::failed;
+    }
     for (const int node : standbys_to_name(last_answers(op.shared, op.config))) {
         if (const Status named = name_standby(op, node); !named) {
             log_at(error_level, "synchronous_mode could not name a standby: {}", named.error().message);

@@ -2,6 +2,7 @@
 #include "failover/node_slots.h"
 #include "failover/operations/steps.h"
 
+#include "common/log.h"
 #include "failover/commands.h"
 
 #include <optional>
@@ -65,6 +66,10 @@ class Recovery {
         const Result<std::string> given_up_at = op_.given_up_us == 0 ? std::string() : on_server_clock(op_.given_up_us);
         if (!given_up_at) {
             return given_up_at.error();
+        }
+        // Logical consumers must not wait for this node while it is copied.
+        if (const Status kept = keeps_node_slots(op_.config) ? keep_failover_slots(op_, node_) : Ok{}; !kept) {
+            log_at(LogLevel::warning, "use_slots: {}", kept.error().message);
         }
         // pg_rewind reads the timeline from the primary's control file. After a promotion, only the next checkpoint
         // updates that file.

@@ -1,4 +1,4 @@
-// replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
+// replication_slots.cpp: moves the standbys' physical slots to a new primary.
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/node_slots.h"
@@ -11,100 +11,6 @@ namespace pgbalancer {
 namespace {
 
 using namespace std::chrono_literals;
-
-constexpr auto kCopyPoll = 20ms;
-constexpr auto kDropPoll = 1ms;
-constexpr auto kDropTime = 5000ms;
-
-// The column is read through to_jsonb(), because servers before PostgreSQL 17 lack it.
-constexpr const char *kFailoverSlots =
-    " FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true' AND NOT temporary";
-
-Status await_copy(RunningOperation &op, int successor, const std::string &name, const std::string &confirmed,
-                  std::chrono::milliseconds timeout) {
-    // A copy is temporary until the consumer has passed the point at which the copy was made.
-    const std::string statement = fmt::format(
-        "SELECT current_setting('sync_replication_slots'), count(*) > 0, bool_or(NOT temporary AND invalidation_reason "
-        "IS NULL AND confirmed_flush_lsn >= {}) FROM pg_replication_slots WHERE synced AND slot_name = {}",
-        sql_literal(confirmed), sql_literal(name));
-    Status answered = Ok{};
-    const auto settled = [&] {
-        const auto row = op.query_row(successor, statement, 3);
-        if (!row) {
-            answered = row.error();
-            return true;
-        }
-        const bool has_worker = (*row)[0] == "on";
-        if ((*row)[2] == "t" || (!has_worker && (*row)[1] == "f")) {
-            return true;
-        }
-        // The slot sync worker sleeps for up to 30 s. A reload wakes it.
-        (void)(has_worker ? reload_server(op, successor) : op.execute(successor, "SELECT pg_sync_replication_slots()"));
-        return false;
-    };
-    if (!op.await(settled, timeout, kCopyPoll)) {
-        return make_error("{} has no up-to-date copy of the failover slot \"{}\"", op.name(successor), name);
-    }
-    return answered;
-}
-
-// Ends the slot's user before the drop, because a consumer may have reconnected to the former primary.
-Status drop_even_if_active(RunningOperation &op, int standby, const std::string &name) {
-    const std::string slot = " FROM pg_replication_slots WHERE NOT synced AND slot_name = " + sql_literal(name);
-    Status dropped = Ok{};
-    const auto over = [&] {
-        (void)op.execute(standby, "SELECT pg_terminate_backend(active_pid)" + slot);
-        dropped = op.execute(standby, "SELECT pg_drop_replication_slot(slot_name)" + slot);
-        return dropped || dropped.error().sqlstate != "55006"; // object_in_use
-    };
-    (void)op.await(over, kDropTime, kDropPoll);
-    return dropped;
-}
-
-// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
-void drop_stale_failover_slots(RunningOperation &op, int standby, int primary) {
-    const auto originals =
-        op.query(standby, fmt::format("SELECT slot_name{} AND to_jsonb(s) ->> 'synced' = 'false'", kFailoverSlots));
-    for (const auto &slot : originals ? *originals : Rows()) {
-        const std::string &name = slot.front();
-        const auto replaced = op.query_row(
-            primary, fmt::format("SELECT count(*){} AND slot_name = {}", kFailoverSlots, sql_literal(name)));
-        if (!replaced || replaced->front() == "0") {
-            continue;
-        }
-        if (const Status dropped = drop_even_if_active(op, standby, name); dropped) {
-            log_at(LogLevel::notice, "{}: dropped the failover slot \"{}\", because the primary now has that slot",
-                   op.name(standby), name);
-        } else {
-            log_at(LogLevel::warning, "could not drop the outdated failover slot \"{}\" on {}", name,
-                   dropped.error().message);
-        }
-    }
-}
-
-} // namespace
-
-Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout) {
-    const auto slots =
-        op.query(primary, fmt::format("SELECT slot_name, confirmed_flush_lsn{} AND confirmed_flush_lsn IS NOT NULL "
-                                      "AND to_jsonb(s) ->> 'invalidation_reason' IS NULL",
-                                      kFailoverSlots));
-    if (!slots) {
-        return slots.error();
-    }
-    const auto deadline = monotonic_now() + timeout;
-    for (const auto &slot : *slots) {
-        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-        if (Status copied = await_copy(op, successor, slot.front(), slot.back(), left); !copied) {
-            return copied;
-        }
-    }
-    return Ok{};
-}
-
-// ---- Physical slots ----
-
-namespace {
 
 constexpr auto kSlotsTime = 2000ms; // short timeout, because the operation can do without these answers
 constexpr std::string_view kOwnSlotPrefix = "pgbalancer_";

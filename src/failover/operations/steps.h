@@ -177,6 +177,8 @@ Result<std::string> replication_login(RunningOperation &op, int node, int source
 
 // For a round: adds backend_application_nameN to the standby's primary_conninfo, unless that has a name by now.
 Status name_standby(RunningOperation &op, int node);
+// For a round: adds a database to the standby's primary_conninfo, unless that has one. sync_replication_slots needs it.
+Status add_database_to_conninfo(RunningOperation &op, int node);
 // For a round: replaces another password of replication_user in each server's primary_conninfo. The primary is
 // included, because it uses that login after a switchover. Does nothing until the role has replication_password.
 Status pass_on_replication_password(RunningOperation &op);
@@ -252,13 +254,26 @@ void drop_unused_slot(RunningOperation &op, int source, const std::string &name)
 // primary, and logs a warning about the others. Also drops a former primary's failover slots.
 void clean_up_slots(RunningOperation &op, int primary);
 
+// ---- failover_slots.cpp ----
+
 // Failover slots are logical slots that standbys keep copies of (failover = true). Servers before 17 have none.
-//
+
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout);
 
+// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
+void drop_stale_failover_slots(RunningOperation &op, int standby, int primary);
+
+// For a round, and for a recovery, during which no round runs. Once the primary has a failover slot, sets each server's
+// synchronized_standby_slots (awaited_slots_policy.h), and removes what keeps a standby from copying the slots. Without
+// use_slots, only takes the node slots out of that setting. The node `rebuilt` is about to be stopped.
+Status keep_failover_slots(RunningOperation &op, int rebuilt = -1);
+
 // ---- node_slots.cpp ----
+
+// Returns the primary, and then the other nodes that a round asks.
+std::vector<int> reachable_nodes(const RunningOperation &op, int primary);
 
 // Returns the slot that use_slots keeps for `node` on `source`, or an empty name if there is none.
 std::string node_slot_on(RunningOperation &op, int node, int source);

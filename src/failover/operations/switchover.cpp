@@ -5,8 +5,10 @@
 #include "failover/operations/steps.h"
 
 #include "common/log.h"
+#include "failover/decisions/checked_node.h"
 #include "ipc/operation_hints.h"
 
+#include <array>
 #include <optional>
 
 namespace pgbalancer {
@@ -62,6 +64,7 @@ class Switchover {
             !copied) {
             return copied;
         }
+        update_slot_warning();
         if (Status done = checkpoint(); !done) {
             return done;
         }
@@ -94,6 +97,20 @@ class Switchover {
         }
         log_at(LogLevel::warning, "{}; the switchover is forced", problem);
         return Ok{};
+    }
+
+    // The successor may have copied the slots that it lacked when the switchover began.
+    void update_slot_warning() {
+        const size_t begin = warnings_.find(fmt::format("; {}", kSlotsWouldBeMissing));
+        if (begin == std::string::npos) {
+            return;
+        }
+        warnings_.erase(begin, warnings_.find(';', begin + 1) - begin);
+        for (const Problem &problem : survey_conditions(op_, std::array{primary_, successor_})) {
+            if (problem.node == successor_ && problem.condition == "logical_slots") {
+                warnings_ += "; " + problem.message;
+            }
+        }
     }
 
     // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.

@@ -4,8 +4,8 @@
 // oldest WAL that their node needs. So a promoted standby already keeps the WAL for the other nodes, even those that
 // are down. The primary's own slot stays at the last checkpoint that the standbys have, where pg_rewind would begin.
 //
-// A round also gives names to the standbys that synchronous_mode cannot tell apart, and gives the servers a changed
-// replication_password.
+// A round also maintains the settings that logical failover slots need, gives names to the standbys that
+// synchronous_mode cannot tell apart, and gives the servers a changed replication_password.
 //
 // A round stores nothing, and may be interrupted at any point.
 #pragma once

@@ -50,6 +50,7 @@ struct NodeFacts {
     // The next two are messages from the table of conditions (conditions.h). They are empty if there is no problem.
     std::string obstacle = {};  // what prevents the node's promotion
     std::string no_writes = {}; // what would keep clients from writing after the node's promotion
+    bool lacks_slots = false;   // the node has no usable copy of a logical slot of the primary
 };
 
 // Returns the node's name for messages, such as "node 1 (db1.example.com:5432)".
