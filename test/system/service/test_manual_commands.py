@@ -37,6 +37,7 @@ NOT_RUN = {
     "The virtual address": (1, "the init script starts pgbalancer in this way"),
     "Synchronous mode": (1, "changes the servers' replication; test_synchronous_mode.py applies this block"),
     "Sessions on a standby": (1, "names a site's own user and database; test_standby_sessions.py uses these parameters"),
+    "Keep a logical consumer through a failover": (4, "needs PostgreSQL 17; test_failover_slots.py follows it"),
     "The Debian package": (1, "builds the package; test/packages/lifecycle installs it (make check-deb)"),
     "Container": (1, "builds the image; test/packages/run-image runs it (make check-image)"),
     "From source": (1, "builds the project; make deb configures and installs it in the same way"),
