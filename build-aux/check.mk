@@ -77,8 +77,9 @@ check-system: $(PROGRAMS)
 # Tests that measure time run alone. Exit code 5 means that PYTEST_ARGS has selected no test of that kind.
 # The area machines has a target of its own, check-machines.
 check-system-long: $(PROGRAMS)
-	$(pytest) test/system --ignore=test/system/machines -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS) || test $$? = 5
-	$(pytest) test/system --ignore=test/system/machines -m timed $(PYTEST_ARGS) || test $$? = 5
+	$(pytest) test/system --ignore=test/system/machines -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS); untimed=$$?; \
+	$(pytest) test/system --ignore=test/system/machines -m timed $(PYTEST_ARGS); timed=$$?; \
+	test $$untimed = 0 -o $$untimed = 5 && test $$timed = 0 -o $$timed = 5
 # check-system-long also runs this test, from the version that the test names.
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/watchdog/test_upgrade.py $(PYTEST_ARGS)
