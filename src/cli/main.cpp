@@ -6,6 +6,7 @@
 #include "config/config_loader.h"
 #include "main/process/daemon.h"
 #include "main/process/subprocess.h"
+#include "sql/parsed_commands.h"
 
 #include <cstdio>
 #include <cstring>
@@ -49,7 +50,9 @@ int main(int argc, char **argv) {
     case Command::init:
         title.set("init"); // hides the arguments from ps: a connection string may contain a password
         return run_init(*line);
-    case Command::version: puts("pgbalancer " PGBALANCER_VERSION); break;
+    case Command::version:
+        printf("pgbalancer " PGBALANCER_VERSION "\nSQL grammar: PostgreSQL %d\n", grammar_version());
+        break;
     case Command::help: fputs(kHelpText, stdout); break;
     case Command::print_sample: print_sample(stdout); break;
     case Command::print_manual: print_manual(stdout); break;

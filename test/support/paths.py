@@ -42,3 +42,10 @@ def postgres_program(name: str) -> str:
 def postgres_major() -> int:
     text = subprocess.run([postgres_program("postgres"), "--version"], capture_output=True, text=True, check=True)
     return int(re.search(r" (\d+)", text.stdout).group(1))
+
+
+@lru_cache
+def grammar_major() -> int:
+    """The version of PostgreSQL whose grammar pgbalancer has."""
+    text = subprocess.check_output([pgbalancer_binary(), "--version"], text=True)
+    return int(re.findall(r"(?m)^SQL grammar: PostgreSQL (\d+)$", text)[0])

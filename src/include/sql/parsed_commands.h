@@ -13,6 +13,9 @@
 
 namespace pgbalancer {
 
+// The major version of PostgreSQL whose grammar the parser has.
+int grammar_version();
+
 struct SettingCommand {
     enum class Action : uint8_t { set, reset, show };
     Action action = Action::show;

@@ -1,6 +1,7 @@
 #include "sql/statement/parse_tree.h"
 
 #include "sql/classifier.h"
+#include "sql/parsed_commands.h"
 
 #include <algorithm>
 #include <cstddef>
@@ -19,8 +20,8 @@ namespace pgbalancer {
 //
 // libpg_query builds a tree of protobuf messages, and returns it only in serialized form. Serializing the tree and
 // unpacking it again takes ten times as long as the grammar. So this file defines the two functions with which the
-// library serializes a tree. The dynamic linker prefers these definitions, and they pass the tree directly to the
-// reader. If the library is linked so that it uses its own definitions, the serialized tree is unpacked instead.
+// library serializes a tree. The linker prefers these definitions, and they pass the tree directly to the reader.
+// From release 18.1 on, the library serializes with other functions, and its result is unpacked instead.
 
 namespace {
 
@@ -34,6 +35,8 @@ void pass_to_reader(const PgQuery__ParseResult &tree) noexcept {
 }
 
 } // namespace
+
+int grammar_version() { return PG_VERSION_NUM / 10000; }
 
 const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name) {
     for (const PgQuery__Node *option : options) {
@@ -119,6 +122,37 @@ bool is_temp_schema(std::string_view name) {
                             name.find_first_not_of("0123456789", 1) == std::string_view::npos);
 }
 
+// Returns the key word of a form that PostgreSQL 16 or 17 has added and that looks like a call, or "" for other nodes.
+std::string_view name_as_call([[maybe_unused]] const ProtobufCMessage &message) {
+#if PG_VERSION_NUM >= 170000
+    if (message.descriptor == &pg_query__json_func_expr__descriptor) {
+        const PgQuery__JsonExprOp op = reinterpret_cast<const PgQuery__JsonFuncExpr &>(message).op;
+        return op == PG_QUERY__JSON_EXPR_OP__JSON_EXISTS_OP  ? "json_exists"
+               : op == PG_QUERY__JSON_EXPR_OP__JSON_QUERY_OP ? "json_query"
+                                                             : "json_value";
+    }
+#endif
+#if PG_VERSION_NUM >= 160000
+    static constexpr std::pair<const ProtobufCMessageDescriptor *, std::string_view> kNames[] = {
+        {&pg_query__json_array_agg__descriptor, "json_arrayagg"},
+        {&pg_query__json_array_constructor__descriptor, "json_array"},
+        {&pg_query__json_object_constructor__descriptor, "json_object"},
+#if PG_VERSION_NUM >= 170000
+        {&pg_query__json_parse_expr__descriptor, "json"},
+        {&pg_query__json_scalar_expr__descriptor, "json_scalar"},
+        {&pg_query__json_serialize_expr__descriptor, "json_serialize"},
+        {&pg_query__merge_support_func__descriptor, "merge_action"},
+#endif
+    };
+    for (const auto &[type, name] : kNames) {
+        if (message.descriptor == type) {
+            return name;
+        }
+    }
+#endif
+    return {};
+}
+
 class Collector {
   public:
     explicit Collector(Classification &what) : what_(what) {}
@@ -151,6 +185,7 @@ class Collector {
             descend(message);
         } else {
             on_other_message(message);
+            on_newer_syntax(message);
             descend(message);
         }
     }
@@ -248,6 +283,20 @@ class Collector {
             const auto &indirection = as<PgQuery__AIndirection>(message);
             for (const PgQuery__Node *step : std::span(indirection.indirection, indirection.n_indirection)) {
                 on_field(string_of(step));
+            }
+        }
+    }
+
+    // The grammar may be newer than the server. An older server reads these forms as a user's function or relation.
+    void on_newer_syntax(const ProtobufCMessage &message) {
+        if (const std::string_view name = name_as_call(message); !name.empty()) {
+            what_.builtins.emplace_back(name);
+        } else if (message.descriptor == &pg_query__range_function__descriptor) {
+            const PgQuery__Node *call = as<PgQuery__RangeFunction>(message).functions[0]->list->items[0];
+            if (is_kind(call, PG_QUERY__NODE__NODE_FUNC_CALL) &&
+                call->func_call->funcformat == PG_QUERY__COERCION_FORM__COERCE_SQL_SYNTAX &&
+                dotted_name(call->func_call->funcname, call->func_call->n_funcname).name == "system_user") {
+                what_.relations.emplace_back("system_user");
             }
         }
     }
@@ -588,6 +637,9 @@ void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification
             has_alteration(*statement.alter_table_stmt, PG_QUERY__ALTER_TABLE_TYPE__AT_ValidateConstraint);
         what.rechecks_rows |= what.validates || has_alteration(*statement.alter_table_stmt,
                                                                PG_QUERY__ALTER_TABLE_TYPE__AT_AlterColumnType);
+#if PG_VERSION_NUM >= 170000
+        what.rechecks_rows |= has_alteration(*statement.alter_table_stmt, PG_QUERY__ALTER_TABLE_TYPE__AT_SetExpression);
+#endif
         break;
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
         what.uses_unnamed_tables |=
@@ -615,6 +667,11 @@ bool alters_without_evaluating(const PgQuery__Node *node) {
     case PG_QUERY__ALTER_TABLE_TYPE__AT_EnableRowSecurity:
     case PG_QUERY__ALTER_TABLE_TYPE__AT_ForceRowSecurity: return true;
     case PG_QUERY__ALTER_TABLE_TYPE__AT_AddConstraint: // validating a foreign key can run policies
+#if PG_VERSION_NUM >= 180000
+        if (command.def->constraint->without_overlaps != 0) {
+            return false; // builds a GiST index, which may load an extension's library
+        }
+#endif
         return command.def->constraint->contype == PG_QUERY__CONSTR_TYPE__CONSTR_PRIMARY ||
                command.def->constraint->contype == PG_QUERY__CONSTR_TYPE__CONSTR_UNIQUE;
     default: return false;
