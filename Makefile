@@ -12,6 +12,7 @@
 MAKEFLAGS += --no-builtin-rules --no-print-directory
 
 ## make              build build/bin/pgbalancer; CONFIGURE_ARGS="--prefix=/usr" is passed to configure
+## make GRAMMAR=18   the same with the SQL grammar of PostgreSQL 18 from Debian's archive, as in the package; GRAMMAR=system undoes it
 ## make demo         install what is needed, build, and start a primary, two standbys and pgbalancer
 ## make demo-stop    stop the demo and remove its files
 ## make demo-cluster show three pgbalancers that share a virtual address while their machines fail; needs root
@@ -67,6 +68,14 @@ CXX := $(if $(CLANGXX),$(huge_pages) $(CLANGXX),$(CXX))
 endif
 # make check-world and make check-long build with optimization, and with the assertions that an optimized build otherwise lacks.
 is_world := $(filter build/world,$(BUILD))
+
+# GRAMMAR selects libpg_query: `system` is the installed one, and a version of PostgreSQL is fetched. The plain build keeps its last
+# value, so that `make install` installs what was built.
+# Before you raise package_grammar, follow doc/dev/DEPENDENCIES.md, "The SQL grammar".
+package_grammar := $(or $(GRAMMAR),18)
+grammar := $(or $(GRAMMAR),$(if $(filter build,$(BUILD)),$(file <build/grammar)),system)
+# Usage: $(call directory_of_grammar,GRAMMAR). scripts/make-deb sets GRAMMAR_DIRECTORY, because it builds in a copy of the tree.
+directory_of_grammar = $(if $(filter-out system,$(1)),$(or $(GRAMMAR_DIRECTORY),$(CURDIR)/build/libpg_query-$(1)))
 
 # V=1 shows whole commands.
 ifeq ($(V),1)

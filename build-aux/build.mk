@@ -32,9 +32,11 @@ strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
 # Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
-source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS)
+grammar_directory := $(call directory_of_grammar,$(grammar))
+source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(grammar_directory:%=-isystem %/include) $(PACKAGE_CPPFLAGS)
 compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags) $(assertions)
-link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
+link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(grammar_directory:%=-L%) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
+PACKAGE_LIBS += $(if $(grammar_directory),-lprotobuf-c)
 dependency_flags = -MMD -MP
 
 SERVER_COMMAND := $(BUILD)/bin/pgbalancer-server
@@ -71,6 +73,14 @@ $(BUILD)/objects.list: FORCE
 	@echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' | cmp -s - $@ || echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' > $@
 .PHONY: FORCE
 FORCE:
+
+# Only src/sql and its tests include libpg_query's headers, so another grammar compiles only these again.
+$(filter $(BUILD)/obj/units/sql%,$(LIBRARY_OBJECTS)) $(BUILD)/training/sql.o $(BUILD)/obj/units/test/unit/sql.o \
+    $(patsubst %.cpp,$(BUILD)/obj/%.o,$(wildcard test/unit/sql/*.cpp)): $(BUILD)/grammar
+$(BUILD)/grammar: FORCE
+	@mkdir -p $(@D)
+	@$(if $(grammar_directory),scripts/fetch-grammar $(grammar) $(grammar_directory))
+	@echo $(grammar) | cmp -s - $@ $(grammar_directory:%=&& test ! %/version -nt $@) || echo $(grammar) > $@
 
 $(BUILD)/obj/units/%.o: $(BUILD)/units/%.cpp build/config.mk
 	@mkdir -p $(@D)
@@ -127,6 +137,8 @@ link_test = $(call say,LINK,$@)mkdir -p $(@D) && $(link) $(gold) $(TEST_LDFLAGS)
 $(BUILD)/test/%/all: $(BUILD)/obj/units/test/%.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
 	$(link_test)
 $(BUILD)/test/%_test: $(BUILD)/obj/test/%_test.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
+	$(link_test)
+$(BUILD)/test/postgres/%: $(BUILD)/obj/test/postgres/%.o $(LIBRARY)
 	$(link_test)
 $(BUILD)/test/fuzz/%: $(BUILD)/obj/test/fuzz/%.o $(LIBRARY)
 	@mkdir -p $(@D)

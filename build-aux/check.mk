@@ -137,7 +137,7 @@ check-kernel-tls:
 	@scripts/in-user-mode-linux scripts/run-kernel-tls-tests $(PYTEST_ARGS)
 
 # PostgreSQL's own suites, through pgbalancer and directly.
-check-postgres: $(PROGRAMS)
+check-postgres: $(PROGRAMS) $(BUILD)/test/postgres/unparsed_statements
 	PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer $(python) test/postgres/run.py $(POSTGRES_ARGS)
 
 # A sanitizer's reports go to files, because the supervisor would only see that a worker has died. UBSan runs together with ASan:
@@ -233,7 +233,8 @@ check-long: deps
 stage-simulation stage-postgres:
 	+@$(thoroughly) $(@:stage-%=check-%)
 stage-pg18:
-	+@$(thoroughly) check-version PG=18
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-unit
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version PG=18
 $(older_versions:%=stage-%):
 	+@$(thoroughly) check-version PG=$(@:stage-pg%=%) AREA="failover routing state"
 stage-pg19:

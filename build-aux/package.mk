@@ -5,14 +5,14 @@
 dist:
 	@scripts/make-tarball build
 
-# With BUILD=, the packages have the programs of that build, which is much faster.
+# With BUILD=, the packages have the programs of that build, which is much faster, and so the grammar of that build.
 deb:
 	@scripts/install-dependencies building build-essential debhelper liblz4-dev
 ifeq ($(BUILD),build)
-	@scripts/make-deb build/deb
+	@GRAMMAR=$(package_grammar) GRAMMAR_DIRECTORY=$(call directory_of_grammar,$(package_grammar)) scripts/make-deb build/deb
 else
 	+@$(submake) all
-	@scripts/make-deb $(BUILD)/deb $(BUILD)/bin
+	@GRAMMAR=$(grammar) GRAMMAR_DIRECTORY=$(grammar_directory) scripts/make-deb $(BUILD)/deb $(BUILD)/bin
 endif
 
 image: deb
