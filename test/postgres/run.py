@@ -9,6 +9,8 @@ Every run has a fresh cluster, since the tests change roles and tablespaces. Exi
 and fails through pgbalancer, except what known_differences lists; a test that fails directly must fail with the same
 output. Outputs are under build/postgres/MODE.SUITE/: regression.diffs, results; and beside it the log of pgbalancer.
 
+pgbalancer must also parse every statement that the server has accepted in the direct run (parsing.py).
+
 With --tls everything is encrypted on both sides of pgbalancer.
 
 To look at one failure, keep a set-up and use it again:
@@ -28,7 +30,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from postgres import source, suites  # noqa: E402
+from postgres import parsing, source, suites  # noqa: E402
 from support import crashes, encryption  # noqa: E402
 from support.balancer import PgBalancer  # noqa: E402
 from support.paths import BUILD  # noqa: E402
@@ -47,6 +49,7 @@ def _options() -> argparse.Namespace:
     add = parser.add_argument
     add("--quick", action="store_true", help="the selection for `make check-world`: quick_schedule, no isolation specs")
     add("--mode", action="append", choices=_MODES, help="pool mode(s), or routing; default all")
+    add("--parse-only", action="store_true", help="only run pg_regress directly, and parse its statements")
     add("--suite", action="append", choices=_SUITES, help="default all")
     add("--test", action="append", default=[], help="run these tests only, in this order, one at a time")
     add("--through", metavar="HOST:PORT", help="use a running set-up (its databases stay), compare nothing")
@@ -95,9 +98,9 @@ class Runner:
         return {name if "/" in name else f"{suite}/{name}": ok for name, ok in results.items()}
 
     @contextmanager
-    def cluster(self, standbys: int = 0):
+    def cluster(self, standbys: int = 0, **more):
         settings = {"wal_level": "replica", "hot_standby_feedback": "off", "max_prepared_transactions": "2"}
-        cluster = PostgresCluster(self._session, standbys=standbys, locale="C", **settings)
+        cluster = PostgresCluster(self._session, standbys=standbys, locale="C", **settings, **more)
         try:
             yield cluster
         finally:
@@ -190,13 +193,29 @@ def _run_mode(runner: Runner, options: argparse.Namespace, mode: str, direct: di
     return [(mode, *difference) for difference in _differences(of_these, through, mode)]
 
 
+def _run_directly(runner: Runner, wanted: list[str]) -> tuple[dict[str, bool], bool]:
+    """The result of each test, and whether pgbalancer parses the statements of pg_regress."""
+    direct, parsed = {}, True
+    if "regress" in wanted:
+        with runner.cluster(**parsing.SETTINGS) as cluster:
+            direct |= runner.run("direct", "regress", HOST, cluster.primary.port)
+            cluster.primary.stop()  # completes the log
+            parsed = parsing.check(cluster.primary.data / "log", _OUTPUT / "unparsed.sql")
+    with runner.cluster() as cluster:
+        for suite in wanted:
+            if suite != "regress":
+                direct |= runner.run("direct", suite, HOST, cluster.primary.port)
+    if not parsed:
+        print("FAILED: pgbalancer does not parse all statements")
+    return direct, parsed
+
+
 def _compare(runner: Runner, options: argparse.Namespace) -> bool:
     modes = options.mode or (["routing"] if options.quick else list(_MODES))  # that is transaction mode, too
     wanted = [suite for suite in _SUITES if any(suite in _suites_of(options, mode) for mode in modes)]
-    direct = {}
-    with runner.cluster() as cluster:
-        for suite in wanted:
-            direct |= runner.run("direct", suite, HOST, cluster.primary.port)
+    direct, parsed = _run_directly(runner, ["regress"] if options.parse_only else wanted)
+    if options.parse_only:
+        return parsed
     known = _known_differences()
     found = [difference for mode in modes for difference in _run_mode(runner, options, mode, direct)]
     failing = sorted(name for name, ok in direct.items() if not ok)
@@ -207,8 +226,8 @@ def _compare(runner: Runner, options: argparse.Namespace) -> bool:
             print(f"{mode:12} {name:40} {problem:20} {'yes' if (mode, name) in known else 'NO'}")
         print(f"\nOutputs: {_OUTPUT}")
     unexpected = [difference for difference in found if difference[:2] not in known]
-    print(f"\nFAILED: {len(unexpected)} differences that are not documented" if unexpected else "\nPASSED")
-    return not unexpected
+    print(f"\nFAILED: {len(unexpected)} differences that are not documented" if unexpected else "\nPASSED" if parsed else "\nFAILED")
+    return parsed and not unexpected
 
 
 def main() -> int:
