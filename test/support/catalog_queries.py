@@ -15,7 +15,7 @@ CATALOG_QUERY = _SIGNS[0].encode()  # for a HoldingProxy
 # The value 1, nested more deeply than pgbalancer parses. Every PostgreSQL reads it.
 TOO_DEEP = "(" * 300 + "1" + ")" * 300
 
-# These need PostgreSQL 16; pgbalancer has the grammar of PostgreSQL 15.
+# These need PostgreSQL 16; pgbalancer may have the grammar of PostgreSQL 15.
 NEWER_SELECTS = {
     "a subquery without alias": "SELECT count(*) FROM (SELECT n FROM resting)",
     "IS JSON": "SELECT n::text IS JSON FROM resting",

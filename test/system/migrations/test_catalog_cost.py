@@ -22,7 +22,7 @@ from support.catalog_queries import (
 )
 from support.comparison import on_server
 from support.holding_proxy import HoldingProxy
-from support.paths import postgres_major
+from support.paths import grammar_major, postgres_major
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.waiting import await_condition
@@ -703,7 +703,7 @@ def test_rarer_unreadable_ddl_has_the_catalog_read(logged, watch):
         f"EXPLAIN ANALYZE CREATE TABLE explained AS SELECT {TOO_DEEP} AS n",
         f"SELECT {TOO_DEEP}; CREATE TABLE between_selects (n int); SELECT 1",
     ]
-    if postgres_major() >= 16:
+    if postgres_major() >= 16 > grammar_major():
         statements += ["CREATE TABLE newer AS SELECT * FROM (SELECT 1 AS n)", "SELECT * INTO newer_into FROM (SELECT 1 AS n)"]
     assert_each_has_the_catalog_read(watch(make_database(logged)), statements)
 
