@@ -49,7 +49,7 @@ const NewerCase kNewerCases[] = {
     {17, "WITH w AS (MERGE INTO t USING s ON true WHEN MATCHED THEN DELETE RETURNING *) TABLE w",
      "write writes R:s,t,w"},
     {17, "COPY (MERGE INTO t USING s ON true WHEN MATCHED THEN DELETE RETURNING *) TO STDOUT", "copy_to writes R:s,t"},
-    {17, "COPY t FROM STDIN (FORMAT csv, ON_ERROR ignore, FORCE_NULL *, DEFAULT 'x')", "copy_from writes R:t"},
+    {15, "COPY t FROM STDIN (FORMAT csv, ON_ERROR ignore, FORCE_NULL *, DEFAULT 'x')", "copy_from writes R:t"},
     {17, "ALTER TABLE t ALTER a SET EXPRESSION AS (f(b))", "ddl Ddl writes F:f R:t"},
     {18, "INSERT INTO t VALUES (1) RETURNING WITH (OLD AS o, NEW AS n) f(o.a), (TABLE u)", "write writes F:f R:t,u"},
     {18, "UPDATE t SET a = 1 RETURNING WITH (OLD AS o) setval('s', o.a)", "write PinSequence Volatile writes R:t"},
