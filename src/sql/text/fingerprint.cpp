@@ -435,6 +435,16 @@ std::string_view constant_of(LiteralKind kind) {
     return "'x'";
 }
 
+// Like constant_of(). The grammar accepts UESCAPE only between a U&'…' string and one special character.
+std::string_view canonical_literal(const std::vector<TokenList::Token> &tokens, const TokenList::Token &token) {
+    const auto is_uescape = [&token](const TokenList::Token &neighbour) {
+        return token.literal == LiteralKind::string && spells(neighbour.text, "uescape");
+    };
+    return &token != &tokens.back() && is_uescape((&token)[1])     ? "U&'x'"
+           : &token != &tokens.front() && is_uescape((&token)[-1]) ? "'!'"
+                                                                   : constant_of(token.literal);
+}
+
 } // namespace
 
 std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules) {
@@ -467,7 +477,7 @@ std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules
             break;
         case TokenList::Kind::literal:
             meter.operand();
-            result.text += constant_of(token.literal);
+            result.text += canonical_literal(list.tokens(), token);
             break;
         case TokenList::Kind::operation:
             meter.operation(token.text);

@@ -51,6 +51,22 @@ template <class Output> class TokenFolder {
         last_ = Last::other;
         out_.quoted_word(text, size);
     }
+    // Passes a U&"…" name on as written, with its UESCAPE clause, for the parser to decode. Code that reads tokens
+    // cannot decode it, so this applies only after AS, where the name is no function, table or setting.
+    [[gnu::cold]] const char *unicode_word(const char *start, const char *behind) {
+        if (!spells(last_word_, "as") || !TokenReader({last_word_.end(), start}).skip_space().empty()) {
+            return nullptr;
+        }
+        if (TokenReader rest({behind, text_end_}); rest.take("uescape")) {
+            const std::string_view escape = rest.next().text;
+            if (escape.size() != 3 || escape[0] != '\'' || escape[1] == '\\') {
+                return nullptr;
+            }
+            behind = escape.end();
+        }
+        operation(start, static_cast<size_t>(behind - start));
+        return behind;
+    }
     void literal(LiteralKind kind) {
         if (kind == LiteralKind::integer || kind == LiteralKind::numeric) {
             if (last_ >= Last::sign_after_parenthesis && out_.can_rewind(sign_)) {

@@ -9,6 +9,8 @@
 //   void quoted_word(const char *text, size_t size); what is between the double quotes, doubled quotes kept
 //   void literal(LiteralKind kind);                  only the kind is passed, not the value
 //   void operation(const char *text, size_t size);   operators, and the punctuation , ( ) [ ] . ; : :: := .. =>
+// A U&"…" name is doubtful, unless the sink also has this member, which returns the position to go on from, or null:
+//   const char *unicode_word(const char *start, const char *behind);
 #pragma once
 
 #include "sql/fingerprint.h"
@@ -41,6 +43,7 @@ struct IgnoreTokens {
     void quoted_word(const char *, size_t) {}
     void literal(LiteralKind) {}
     void operation(const char *, size_t) {}
+    const char *unicode_word(const char *, const char *behind) { return behind; }
 };
 
 namespace token_scanner_detail {
@@ -352,6 +355,8 @@ template <class Sink> const char *take_number(Sink &sink, const char *p, const c
     return take(sink, kind, behind);
 }
 
+template <class Sink> const char *take_quoted_word(Sink &sink, const char *p, const char *end);
+
 // Reads a string with a prefix: E'…', B'…', X'…', N'…', U&'…'. `p` is after the prefix's letter, at a quote or an
 // ampersand. If the token is no such string, returns null and sets `prefixed` to false.
 template <class Sink>
@@ -370,6 +375,12 @@ const char *take_prefixed(Sink &sink, char letter, const char *p, const char *en
     } else if (letter == 'u' && end - p >= 2) {
         if (p[1] == '\'' && rules.standard_conforming_strings) { // PostgreSQL refuses U&'…' otherwise
             return take(sink, LiteralKind::string, scan_string(p + 2, end));
+        }
+        if constexpr (requires { sink.unicode_word(p, end); }) {
+            IgnoreTokens ignored;
+            if (const char *behind = p[1] == '"' ? take_quoted_word(ignored, p + 1, end) : nullptr) {
+                return sink.unicode_word(p - 1, behind);
+            }
         }
         if (p[1] == '\'' || p[1] == '"') {
             return nullptr; // doubtful: a U&"…" name would have to be decoded

@@ -115,3 +115,10 @@ TEST(a_new_expression_of_a_generated_column_runs_the_tables_checks) {
     assert_int_equal(classify_text("ALTER TABLE t ALTER a SET EXPRESSION AS (1)", {}).rechecks_rows,
                      grammar_version() >= 17);
 }
+
+TEST(unicode_escapes_are_parsed_in_strings_and_after_as) {
+    const auto described = [](const char *sql) { return describe(classify_text(sql, {})); };
+    assert_true(described("SELECT U&'!0061' UESCAPE '!', U&'b' uescape '*', f(1)") == "read F:f");
+    assert_true(described(R"(SELECT 1 AS U&"\0061", CAST(f(1) AS u&"*0064" UESCAPE '*'))") == "read F:f T:d");
+    assert_true(classify_text(R"(SELECT 1 AS a, U&"\0066"(1))", {}).kind == StatementKind::unknown);
+}
