@@ -172,7 +172,12 @@ def test_a_changed_function_ends_no_session(rotation):
     rotation.primary.query("CREATE FUNCTION changed() RETURNS int LANGUAGE sql AS 'SELECT 1'", **owner)
     try:
         noticed = re.compile(r"(worker \d) DEBUG: database auth_scram.*: functions have changed")
-        await_condition(lambda: len(set(noticed.findall(rotation.balancer.log_text()))) == 2, 15, "both workers have noticed")
+
+        def both_have_noticed():
+            rotation.server_processes()  # only a statement starts the check of the catalog
+            return len(set(noticed.findall(rotation.balancer.log_text()))) == 2
+
+        await_condition(both_have_noticed, 15, "both workers have noticed")
         for session in rotation.sessions.values():
             assert session.execute("SELECT changed()").fetchone() == (1,)
     finally:
