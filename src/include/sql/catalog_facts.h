@@ -142,12 +142,12 @@ struct CatalogSnapshot {
     Index operators;
     Index types;
     Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
-    // For a relation with triggers or cascading foreign keys: from its index for writing, to the first of four indexes
-    // that have only the tables changed by each of kRowWrites.
+    // For a relation whose writes reach triggers or cascading foreign keys: from its index for writing, to the first of
+    // four indexes that have only what each of kRowWrites does.
     std::unordered_map<uint32_t, uint32_t> row_writes;
     // From the same index, to the Classification::updated_columns that make an UPDATE a kUpdatesKey.
     std::unordered_map<uint32_t, std::vector<uint32_t>> key_columns;
-    // Visits the indexes that have the tables changed by the text's write. `may_be_renamed` is about the columns.
+    // Visits the indexes that have what the text's write does. `may_be_renamed` is about the columns.
     void for_each_row_write(const Classification &what, uint32_t writing, bool may_be_renamed,
                             const std::function<void(uint32_t)> &visit) const;
     // Functions that can be called like columns (row.name), keyed by attribute_hash().
@@ -377,7 +377,9 @@ class CatalogFacts {
     std::vector<const CatalogUse *> uses_of_query(const Classification &what) const;
     uint32_t known_effects(const Classification &what) const;
     uint32_t unnamed_effects(const Classification &what) const;
-    void add_changes_of_write(const Classification &what, const CatalogUse &writing, TableSet &changed) const;
+    template <class Visit>
+    void for_each_write(const Classification &what, const CatalogUse *writing, Visit visit) const;
+    template <class Grows> bool has_write_that(const CatalogSnapshot &newer, Grows grows) const;
     void add_tables_of_calls(const Classification &what, StatementTables &tables) const;
 
     uint32_t number_;

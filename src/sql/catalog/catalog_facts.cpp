@@ -62,6 +62,12 @@ bool may_fire_event_triggers(const Classification &what) {
                               std::ranges::binary_search(what.relations, "reindex")));
 }
 
+// Whether the statement may write one of its `relations`. ALTER TABLE does so without listing it in `written`.
+bool may_write(const Classification &what, const std::string &relation) {
+    const bool lists_all = what.kind == StatementKind::write && what.write_kinds != 0;
+    return what.writes_relations && (!lists_all || std::ranges::count(what.written, relation) != 0);
+}
+
 void add_use(const CatalogUse *use, StatementTables &tables) {
     if (use != nullptr) {
         tables.read.add(use->read);
@@ -290,6 +296,21 @@ template <class Visit> void CatalogFacts::for_each_implicit_call(const Classific
     }
 }
 
+// Calls visit(use) for what the statement's kinds of write do to one relation. `writing` is null if that is not listed.
+template <class Visit>
+void CatalogFacts::for_each_write(const Classification &what, const CatalogUse *writing, Visit visit) const {
+    if (writing == nullptr) {
+        return;
+    }
+    // The kind `unknown` includes the code of a DdlChange, which has names from words.
+    if (what.kind == StatementKind::unknown) {
+        return visit(*writing);
+    }
+    const auto index = static_cast<uint32_t>(writing - snapshot_.uses.data());
+    snapshot_.for_each_row_write(what, index, is_newer(times_[index].touched_us),
+                                 [&](uint32_t write) { visit(snapshot_.uses[write]); });
+}
+
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
     const uint32_t listed = known_effects(what) & ~(kPinLoad | kChangesRoles | kDynamicQuery);
     // A statement has kPinSequence only if its own text moves the sequence, so indirect moves become kSerialInsert.
@@ -343,6 +364,28 @@ uint32_t CatalogFacts::state_effects_of(const Classification &code) const {
     return (effects & (kOpaque | kPinSession)) != 0 ? (effects | kOpaque) & kOfState : effects & kResetsInside;
 }
 
+// Whether grows(name, before, now) holds for one of kRowWrites on some relation. A new trigger for INSERT may add
+// nothing to all writes together, if a trigger for another event does as much.
+template <class Grows> bool CatalogFacts::has_write_that(const CatalogSnapshot &newer, Grows grows) const {
+    return std::ranges::any_of(snapshot_.relations, [&](const auto &entry) {
+        const auto before = snapshot_.row_writes.find(entry.second + kForWriting);
+        const auto same =
+            before != snapshot_.row_writes.end() ? newer.relations.find(entry.first) : newer.relations.end();
+        if (same == newer.relations.end()) {
+            return false;
+        }
+        const uint32_t whole = same->second + kForWriting;
+        const auto now = newer.row_writes.find(whole);
+        for (uint32_t i = 0; i < kRowWrites.size(); i++) {
+            if (grows(entry.first, snapshot_.uses[before->second + i],
+                      newer.uses[now != newer.row_writes.end() ? now->second + i : whole])) {
+                return true;
+            }
+        }
+        return false;
+    });
+}
+
 bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
     const auto has_gained = [&](const CatalogSnapshot::Index CatalogSnapshot::*index, uint32_t offset) {
         return std::ranges::any_of(newer.*index, [&](const auto &entry) {
@@ -352,7 +395,10 @@ bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
         });
     };
     return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||
-           has_gained(&CatalogSnapshot::relations, kForWriting);
+           has_gained(&CatalogSnapshot::relations, kForWriting) ||
+           has_write_that(newer, [](std::string_view, const CatalogUse &before, const CatalogUse &now) {
+               return (now.effects & ~before.effects & (kOpaque | kPinSession)) != 0;
+           });
 }
 
 bool CatalogFacts::has_fewer_tables_than(const CatalogSnapshot &newer) const {
@@ -378,7 +424,10 @@ bool CatalogFacts::has_fewer_tables_than(const CatalogSnapshot &newer) const {
         });
     };
     return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||
-           has_gained(&CatalogSnapshot::relations, kForWriting);
+           has_gained(&CatalogSnapshot::relations, kForWriting) ||
+           has_write_that(newer, [&](std::string_view name, const CatalogUse &before, const CatalogUse &now) {
+               return has_grown(before.changed, now.changed) && knows_all_behind(name);
+           });
 }
 
 SequenceUse CatalogFacts::sequence_use_behind(const std::vector<std::string> &relations,
@@ -429,7 +478,8 @@ std::string_view CatalogFacts::opaque_function(const Classification &what) const
     };
     for_each_call(what, consider);
     for (const std::string &name : what.relations) {
-        consider(what.writes_relations ? find(snapshot_.relations, name, kForWriting) : nullptr);
+        for_each_write(what, may_write(what, name) ? find(snapshot_.relations, name, kForWriting) : nullptr,
+                       [&](const CatalogUse &write) { consider(&write); });
     }
     for_each_implicit_call(what, consider);
     for (const std::string &name : what.functions) {
@@ -479,14 +529,15 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
     // An UPDATE fills in no default, unless a rule rewrites it into another statement.
     const uint32_t written = snapshot_.rules ? ~kNoEffect : ~kSerialInsert;
     for (const std::string &name : what.relations) {
-        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
-        effects |= writing != nullptr ? writing->effects & written : kNoEffect;
+        for_each_write(what, may_write(what, name) ? find(snapshot_.relations, name, kForWriting) : nullptr,
+                       [&](const CatalogUse &write) { effects |= write.effects & written; });
     }
     // An unlisted table (temporary, or created directly at the server) may have any default, domain or check.
     const uint32_t of_unlisted = kSerialInsert | (loaded() ? snapshot_.uses[snapshot_.defaults].effects & kOpaque : 0);
     for (const std::string &name : what.filled) {
         const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
-        effects |= writing != nullptr ? writing->effects : has_system_schema(name) ? kNoEffect : of_unlisted;
+        for_each_write(what, writing, [&effects](const CatalogUse &write) { effects |= write.effects; });
+        effects |= writing != nullptr || has_system_schema(name) ? kNoEffect : of_unlisted;
     }
     return effects;
 }
@@ -518,9 +569,11 @@ bool CatalogFacts::may_show_setting(const Classification &what) const {
         return true;
     }
     const std::vector<const CatalogUse *> uses = uses_of_query(what);
-    const auto shows_when_written = [this](const std::string &name) {
+    const auto shows_when_written = [&](const std::string &name) {
         const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
-        return writing == nullptr || writing->may_show_setting;
+        bool shows = writing == nullptr;
+        for_each_write(what, writing, [&shows](const CatalogUse &write) { shows |= write.may_show_setting; });
+        return shows;
     };
     return snapshot_.uses[snapshot_.unnamed].may_show_setting ||
            std::ranges::any_of(uses, &CatalogUse::may_show_setting) ||
@@ -557,18 +610,6 @@ void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTabl
     for (const TableKey key : unnamed.changed.keys()) {
         tables.changed.add(key);
     }
-}
-
-void CatalogFacts::add_changes_of_write(const Classification &what, const CatalogUse &writing,
-                                        TableSet &changed) const {
-    // The kind `unknown` includes the code of a DdlChange, which has names from words.
-    if (what.kind == StatementKind::unknown) {
-        changed.add(writing.changed);
-        return;
-    }
-    const auto index = static_cast<uint32_t>(&writing - snapshot_.uses.data());
-    snapshot_.for_each_row_write(what, index, is_newer(times_[index].touched_us),
-                                 [&](uint32_t write) { changed.add(snapshot_.uses[write].changed); });
 }
 
 void CatalogFacts::tables_of(const Classification &what, StatementTables &tables) const {
@@ -645,7 +686,8 @@ void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTable
         }
     }
     const auto add_write = [&](const CatalogUse *reading) {
-        add_changes_of_write(what, reading[kForWriting], tables.changed);
+        for_each_write(what, reading + kForWriting,
+                       [&](const CatalogUse &write) { tables.changed.add(write.changed); });
     };
     for (const std::string &name : what.written) {
         tables.writes_unlisted |= !for_each_relation(name, path, add_write);

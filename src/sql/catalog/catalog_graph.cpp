@@ -150,7 +150,7 @@ void CatalogGraph::add_key(CatalogSnapshot::Index &index, std::string_view key, 
     const auto share = [&](Vertex object) {
         edges_.push_back({shared, object, kToSharedName});
         if (relation) {
-            edges_.push_back({shared + 1, object + 1, kToSharedName});
+            edges_.push_back({.user = shared + 1, .used = object + 1, .effects = kToSharedName, .keeps_kind = true});
         }
     };
     if (!snapshot_.uses[shared].is_shared) {
@@ -334,9 +334,9 @@ void CatalogGraph::add_inheritance(const CatalogRow &row) {
     const Vertex parent = vertex_of(row.detail);
     roles_[child] |= kChild;
     edges_.insert(edges_.end(), {{parent, child, kToReader},
-                                 {parent + 1, child + 1, kToWriter},
+                                 {.user = parent + 1, .used = child + 1, .effects = kToWriter, .keeps_kind = true},
                                  {child, parent, kNoEffect},
-                                 {child + 1, parent + 1, kNoEffect}});
+                                 {.user = child + 1, .used = parent + 1, .effects = kNoEffect, .keeps_kind = true}});
 }
 
 void CatalogGraph::add_builtin_call(const CatalogRow &row) {

@@ -92,6 +92,7 @@ class CatalogGraph {
         uint32_t effects;           // mask of the effects that pass from `used` to `user`
         uint8_t write_kinds = 0;    // if not 0, `user` writes a relation, and only these kinds of write reach `used`
         bool passes_changes = true; // false if other edges pass the changed tables
+        bool keeps_kind = false;    // between writing a parent and its child, or a shared name and its relation
     };
     struct Function {
         Vertex vertex;
@@ -134,6 +135,7 @@ class CatalogGraph {
     void add_key_column(const CatalogRow &row, std::string_view name);
     void note_written_columns(const Function &function, bool is_trigger, Classification &body);
     void find_hidden_key_changes();
+    void add_row_write_vertices();
     void split_row_writes();
     void link_write(Vertex function, const Classification &body, const std::string &relation, uint32_t passing);
 

@@ -14,6 +14,8 @@ namespace pgbalancer {
 
 namespace {
 
+constexpr uint8_t kAnyRowWrite = kInserts | kDeletes | kUpdates | kUpdatesKey;
+
 // Returns the columns that a PL/pgSQL trigger function may change in the row that it returns, or nullopt for any.
 std::optional<std::vector<uint32_t>> assigned_columns(const std::vector<SqlToken> &tokens) {
     const auto at = [&tokens](size_t i) { return i < tokens.size() ? tokens[i] : SqlToken(); };
@@ -129,39 +131,70 @@ void CatalogGraph::find_hidden_key_changes() {
     }
 }
 
-// Makes CatalogSnapshot::row_writes. A write through a view, a rule, a partition or a foreign key may have any kind.
-void CatalogGraph::split_row_writes() {
-    std::unordered_map<Vertex, Vertex> &split = snapshot_.row_writes;
-    const auto add = [&](Vertex writing) {
-        if (split.try_emplace(writing, static_cast<Vertex>(roles_.size())).second) {
-            roles_.resize(roles_.size() + kRowWrites.size(), kWrites);
-            snapshot_.uses.resize(roles_.size(), CatalogUse{.read = {}, .changed = snapshot_.uses[writing].changed});
-        }
-    };
-    const auto shares_split = [&](const Edge &edge) {
-        return edge.effects == kToSharedName && split.contains(edge.used);
-    };
+// Makes CatalogSnapshot::row_writes for the relations with triggers or cascades, and for all whose writes reach these.
+void CatalogGraph::add_row_write_vertices() {
+    std::vector<Vertex> reached;
     for (const Edge &edge : edges_) {
         if (edge.write_kinds != 0) {
-            add(edge.user);
+            reached.push_back(edge.user);
         }
     }
-    for (const Edge &edge : edges_) {
-        if (shares_split(edge)) {
-            add(edge.user);
-            std::vector<uint32_t> &columns = snapshot_.key_columns[edge.user];
-            std::ranges::copy(snapshot_.key_columns[edge.used], std::back_inserter(columns));
-            sort_unique(columns);
+    std::ranges::sort(edges_, {}, &Edge::used);
+    while (!reached.empty()) {
+        const Vertex writing = reached.back();
+        reached.pop_back();
+        if (!snapshot_.row_writes.try_emplace(writing, static_cast<Vertex>(roles_.size())).second) {
+            continue;
         }
-    }
-    for (const Edge &edge : std::vector<Edge>(edges_)) {
-        for (Vertex i = 0; i < kRowWrites.size() && split.contains(edge.user); i++) {
-            if (edge.write_kinds == 0 || (edge.write_kinds & kRowWrites[i]) != 0) {
-                edges_.push_back(
-                    {split[edge.user] + i, shares_split(edge) ? split[edge.used] + i : edge.used, kNoEffect});
+        roles_.resize(roles_.size() + kRowWrites.size(), kWrites);
+        snapshot_.uses.resize(roles_.size(), CatalogUse(snapshot_.uses[writing]));
+        for (auto edge = std::ranges::lower_bound(edges_, writing, {}, &Edge::used);
+             edge != edges_.end() && edge->used == writing; ++edge) {
+            if ((roles_[edge->user] & kWrites) != 0) {
+                reached.push_back(edge->user);
+            }
+            if (edge->effects == kToSharedName) {
+                std::vector<uint32_t> &columns = snapshot_.key_columns[edge->user];
+                std::ranges::copy(snapshot_.key_columns[writing], std::back_inserter(columns));
+                sort_unique(columns);
             }
         }
     }
+}
+
+// Gives each kind of write its own edges. Through a view, a rule, a foreign key or an SQL-standard body, a write may
+// become any of kRowWrites, but never TRUNCATE. So may an UPDATE that moves a row to another partition.
+void CatalogGraph::split_row_writes() {
+    add_row_write_vertices();
+    const std::unordered_map<Vertex, Vertex> &split = snapshot_.row_writes;
+    std::vector<Edge> added;
+    const auto add = [&](Vertex user, const Edge &edge, uint8_t kinds) {
+        const auto used = split.find(edge.used);
+        if (used == split.end()) {
+            return added.push_back({user, edge.used, edge.effects});
+        }
+        for (Vertex i = 0; i < kRowWrites.size(); i++) {
+            if ((kinds & kRowWrites[i]) != 0) {
+                added.push_back({user, used->second + i, edge.effects});
+            }
+        }
+    };
+    for (Edge &edge : edges_) {
+        if (const auto user = split.find(edge.user); user != split.end()) {
+            for (Vertex i = 0; i < kRowWrites.size(); i++) {
+                const uint8_t kind = kRowWrites[i];
+                const bool may_move = (kind & (kUpdates | kUpdatesKey)) != 0 && edge.effects != kToSharedName;
+                if (edge.write_kinds == 0 || (edge.write_kinds & kind) != 0) {
+                    add(user->second + i, edge, edge.keeps_kind && !may_move ? kind : kAnyRowWrite);
+                }
+            }
+        } else if (split.contains(edge.used)) { // a function; the edge stays for the marks of DDL
+            add(edge.user, edge, kAnyRowWrite);
+            edge.effects = kNoEffect;
+            edge.passes_changes = false;
+        }
+    }
+    edges_.insert(edges_.end(), added.begin(), added.end());
 }
 
 void CatalogGraph::link_write(Vertex function, const Classification &body, const std::string &relation,
@@ -170,9 +203,10 @@ void CatalogGraph::link_write(Vertex function, const Classification &body, const
     if (known == snapshot_.relations.end()) {
         return;
     }
-    edges_.push_back({.user = function, .used = known->second + 1, .effects = passing, .passes_changes = false});
+    // The marks of DDL pass along this edge.
+    edges_.push_back({.user = function, .used = known->second + 1, .effects = kNoEffect, .passes_changes = false});
     snapshot_.for_each_row_write(body, known->second + 1, false, [&](Vertex write) {
-        edges_.push_back({function, write, kNoEffect});
+        edges_.push_back({function, write, passing});
     });
 }
 
