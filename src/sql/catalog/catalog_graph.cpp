@@ -238,7 +238,9 @@ void CatalogGraph::add_relation(const CatalogRow &row) {
     if (sequence || foreign || row.detail.ends_with('u')) {
         snapshot_.uses[reading].effects |= kNodeBound;
     }
-    if (sequence || foreign) { // a sequence moves without raising a mark; a foreign table may point to this database
+    // A sequence moves without raising a mark, and a foreign table may point to this database. A write to any
+    // hypertable may change TimescaleDB's catalog.
+    if (sequence || foreign || row.schema == "_timescaledb_catalog") {
         snapshot_.uses[reading].read.add_unknown();
     }
     if (foreign) {
@@ -282,6 +284,9 @@ void CatalogGraph::classify_last_function() {
         reading_functions_.insert(function_->vertex);
     } else if (verdict.is_unreadable) {
         unreadable_functions_.insert(function_->vertex);
+    }
+    if (verdict.is_watermark) {
+        watermarks_.insert(function_->vertex);
     }
     if (is_stateless_ && (is_stateless_(function_->name) || is_stateless_(full_name))) {
         roles_[function_->vertex] |= kStateless;
@@ -623,6 +628,9 @@ CatalogSnapshot CatalogGraph::finish() {
     if (objects_.contains("e")) {
         snapshot_.event_triggers = vertex_of("e");
     }
+    std::erase_if(edges_, [this](const Edge &edge) {
+        return (roles_[edge.user] & kReads) != 0 && watermarks_.contains(edge.used);
+    });
     mark_tables();
     find_hidden_key_changes();
     split_row_writes();

@@ -64,6 +64,7 @@ struct FunctionEffects {
     bool only_reads = false;      // it is declared volatile, but its text shows no reason for that
     bool is_unreadable = false;   // it is opaque only because its code is not known, and shows no session state
     bool creates_objects = false; // its text has CREATE, ALTER or IMPORT for something that the catalog facts describe
+    bool is_watermark = false;    // its result changes only with the tables of the view that calls it
     Classification body;          // see classify_body()
     // The relations, types or columns whose names its dynamic SQL computes. `body` does not have them.
     std::vector<NamePattern> computed_reads;
@@ -174,6 +175,7 @@ class CatalogGraph {
     std::vector<std::pair<Vertex, FunctionEffects>> bodies_;
     std::set<Vertex> reading_functions_; // see FunctionEffects::only_reads
     std::set<Vertex> unreadable_functions_;
+    std::set<Vertex> watermarks_; // see FunctionEffects::is_watermark
     std::map<Vertex, std::string> signatures_;
     std::vector<std::pair<Vertex, Vertex>> before_update_; // writing a table, and the function of such a trigger
     std::map<Vertex, std::vector<uint32_t>>

@@ -61,6 +61,11 @@ constexpr std::string_view kKnownExtensions[] = {
     "vector",
 };
 
+// These C functions of TimescaleDB are volatile, but leave no state, and change at most TimescaleDB's own catalog. The
+// first three only mark a query for gap filling. Older versions put the others on hypertables as triggers.
+constexpr std::string_view kHarmlessInTimescale[] = {"time_bucket_gapfill", "locf", "interpolate", "insert_blocker",
+                                                     "continuous_agg_invalidation_trigger"};
+
 // A function with one of these in its text, even in a literal, is opaque if it has dynamic SQL or another language than
 // SQL or PL/pgSQL. It needs the primary in any case, even if it is declared stable or immutable.
 constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
@@ -157,6 +162,11 @@ bool keeps_state(const FunctionTraits &traits, std::string_view name) {
 FunctionEffects classify_compiled(const FunctionTraits &traits, std::string_view name) {
     const bool known = traits.has_known_extension();
     FunctionEffects verdict;
+    if (traits.extension == "timescaledb" && is_listed(kHarmlessInTimescale, name)) {
+        return verdict;
+    }
+    // A real-time continuous aggregate reads its materialized rows up to this time, and its hypertable after it.
+    verdict.is_watermark = traits.extension == "timescaledb" && name == "cagg_watermark";
     if (traits.is_volatile) {
         verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
         verdict.is_unreadable = !known;
