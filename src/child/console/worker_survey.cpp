@@ -81,6 +81,21 @@ bool answer_about_servers(ServingWorker &worker, SurveyAnswer &answer) {
     return next >= worker.pools().slot_count();
 }
 
+// Tells the advice in which databases schema_change_wait is off.
+StatementReport report_on_databases(ServingWorker &worker) {
+    constexpr size_t kMaxListed = 10;
+    StatementReport report{.key = StatementReport::kDatabases};
+    for (const auto &[name, database] : worker.pools().table().databases()) {
+        const std::string &reason = database->facts.snapshot().unrepeatable_code;
+        if (!reason.empty() && report.tallies.size() < kMaxListed) {
+            report.tallies.push_back({.kind = Occurrence::unrepeatable_code,
+                                      .name = database->name(),
+                                      .detail = reason.substr(0, StatementTally::kMaxTextBytes)});
+        }
+    }
+    return report;
+}
+
 // Returns false if the answer is full before the last statement.
 bool answer_about_statements(ServingWorker &worker, SurveyAnswer &answer) {
     TopStatements &top = worker.top();
@@ -92,13 +107,15 @@ bool answer_about_statements(ServingWorker &worker, SurveyAnswer &answer) {
             count_running_statements(worker);
         }
         answer.header.counted_ms = worker.now_ms() - top.since_ms();
-        for (auto next = top.report_from(answer.header.next_statement); next && next->key != UINT64_MAX;
-             next = top.report_from(next->key + 1)) {
+        for (auto next = top.report_from(answer.header.next_statement);
+             next && next->key != StatementReport::kDatabases; next = top.report_from(next->key + 1)) {
             if (!answer.add(*next)) {
                 answer.header.next_statement = next->key;
                 return false;
             }
         }
+        answer.header.next_statement = StatementReport::kDatabases;
+        return answer.add(report_on_databases(worker));
     }
     return true;
 }

@@ -55,6 +55,7 @@ class Pools {
     AuthQuery &auth_query() { return auth_query_; }
     Borrowers &borrowers() { return borrowers_; }
     const Slots &slots() const { return slots_; }
+    const PoolTable &table() const { return pools_; }
     Replacements &replacements() { return replacements_; }
     LockQuestions &lock_questions() { return lock_questions_; }
     const Hold &hold() const { return hold_; }

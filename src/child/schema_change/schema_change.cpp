@@ -2,6 +2,7 @@
 
 #include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
+#include "common/text.h"
 #include "sql/statement_text.h"
 
 #include <algorithm>
@@ -40,6 +41,17 @@ std::optional<size_t> size_of_request(const Session &session, std::string_view d
         }
         has_run |= reader.type() == 'E';
     }
+}
+
+// Returns the SQL of the Query or Bind that `request` begins with.
+std::string_view text_of_request(Session &session, std::string_view request) {
+    std::string_view body = request.substr(kHeaderBytes);
+    if (request.front() == 'Q') {
+        return until_nul(body);
+    }
+    take_until(body, '\0'); // the portal
+    const ClientStatement *named = session.statements.find(until_nul(body));
+    return named != nullptr && named->statement ? named->statement->text() : std::string_view();
 }
 
 // Whether a Sync of pgbalancer's own would commit nothing, and no error stands. All of the client's messages that were
@@ -118,11 +130,14 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
     if (!is_between_statements(session) || (in_block && what.defines_enum)) {
         return Step::next;
     }
-    if (in_block && changes_only_locked(session, what)) {
+    // With this option, TimescaleDB commits within CREATE INDEX, so a timeout would leave an invalid index.
+    const std::string_view text = text_of_request(session, data);
+    if (mentions(text, "transaction_per_chunk") || (in_block && changes_only_locked(session, what))) {
         return Step::next;
     }
     session.this_lease.make_pending().locked_relations = in_block ? what.linked : std::vector<std::string>();
-    running_.push_back(std::make_unique<SchemaChange>(session, what.repeatable_statements, data.substr(0, *size)));
+    running_.push_back(
+        std::make_unique<SchemaChange>(session, what.repeatable_statements, data.substr(0, *size), text));
     return running_.back()->on_statement(session);
 }
 
@@ -155,9 +170,10 @@ void SchemaChanges::forget(const Session &session) {
 
 // -- The steps of an attempt.
 
-SchemaChange::SchemaChange(Session &session, size_t repeatable_statements, std::string_view request)
-    : worker_(session.worker), session_(session.id()), request_(request), repeatable_statements_(repeatable_statements),
-      watch_(worker_.pools(), [this] { on_lock_answer(); }) {
+SchemaChange::SchemaChange(Session &session, size_t repeatable_statements, std::string_view request,
+                           std::string_view text)
+    : worker_(session.worker), session_(session.id()), request_(request), text_(text),
+      repeatable_statements_(repeatable_statements), watch_(worker_.pools(), [this] { on_lock_answer(); }) {
     view_.first_length = view_.length = attempt_.length = worker_.config().schema_change_wait;
 }
 
@@ -239,7 +255,8 @@ void SchemaChange::begin_attempt(const Session &session) {
                              .may_have_transaction_lock = traces.may_have_transaction_lock(),
                              .has_set_timeout = server_->settings()->find("lock_timeout") != nullptr,
                              .may_have_set_timeout = traces.ever_had(kSetsSetting),
-                             .may_fire_triggers = repeatable_statements_ > 1},
+                             .has_several_statements = repeatable_statements_ > 1,
+                             .text = text_},
                             attempt_.length);
     // Later attempts differ in their lengths. A stale connection may have lost its prepared statements.
     if (timed_out_ms_ != 0 || server_->stale() || session.pool()->is_behind_pooler()) {

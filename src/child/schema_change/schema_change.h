@@ -37,8 +37,8 @@ class ServingWorker;
 // One statement, from its first attempt to its answer.
 class SchemaChange final : public ReplyHolder {
   public:
-    // `request` is the Query, or the messages from Bind to Sync.
-    SchemaChange(Session &session, size_t repeatable_statements, std::string_view request);
+    // `request` is the Query, or the messages from Bind to Sync. `text` is its SQL.
+    SchemaChange(Session &session, size_t repeatable_statements, std::string_view request, std::string_view text);
     // The Query to send. If further statements follow the repeatable ones, a statement between them ends the timeout.
     std::string_view query() const { return extended_query_.empty() ? request_ : extended_query_; }
 
@@ -90,6 +90,7 @@ class SchemaChange final : public ReplyHolder {
     const SessionId session_;
     ServerConnection *server_ = nullptr;
     const std::string request_;
+    const std::string text_;
     const size_t repeatable_statements_;
     Stage stage_ = Stage::due;
     bool is_cancelled_ = false;

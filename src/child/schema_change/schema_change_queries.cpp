@@ -2,6 +2,7 @@
 
 #include "child/state/sequences.h"
 #include "common/text.h"
+#include "sql/catalog_facts.h"
 
 #include <algorithm>
 #include <climits>
@@ -28,38 +29,31 @@ constexpr std::string_view kHistoryTables =
 // Finds a lock of this transaction for which an application could wait. An index counts as its table. Only CREATE
 // writes the row of a system column, so that row shows whether the transaction has made the relation. The limit keeps
 // a transaction that makes thousands of tables from examining all its locks for each one. 2609 and 2675 are
-// pg_description and its index.
+// pg_description and its index. Event triggers take harmless locks too: they read their extension's catalog, advance a
+// sequence, or fill an audit table.
 // OFFSET keeps the joins index lookups, whatever the statistics of the catalog say.
 constexpr std::string_view kHarmfulLock =
     "SELECT FROM (SELECT *, row_number() OVER () n FROM pg_locks WHERE pid = pg_backend_pid()) l "
-    "LEFT JOIN LATERAL (SELECT oid, relname, relpersistence FROM pg_class WHERE relation >= 16384 AND oid = "
+    "LEFT JOIN LATERAL (SELECT oid, relname, relpersistence, relkind, relnamespace FROM pg_class "
+    "WHERE relation >= 16384 AND oid = "
     "coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = relation), relation) OFFSET 0) c ON true "
     "LEFT JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum = -1 OFFSET 0) a ON true, "
     "txid_current_if_assigned() own "
     "WHERE n > 500 OR (locktype IN ('virtualxid', 'transactionid'{}) OR relpersistence = 't' "
     "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) OR relation IN (2609, 2675) "
+    "OR (mode = 'AccessShareLock' AND relnamespace::regnamespace::text IN ('pg_catalog', '_timescaledb_catalog')) "
+    "OR (mode = 'RowExclusiveLock' AND (relkind = 'S' OR relname IN (SELECT (regexp_matches((SELECT lower(prosrc) "
+    R"(FROM pg_proc WHERE oid = evtfoid), $r$insert\s+into\s+(?:\w+\.)?(\w+)$r$, 'g'))[1] FROM pg_event_trigger))) )"
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
-
-// Finds stored code that DDL may run, and that could catch the attempt's timeout. Other code passes the error on. Such
-// code may call any function, so a handler anywhere in the database counts.
-// The languages 12 and 13 are `internal` and `c`. CASE keeps the planner from reading all function bodies first.
-constexpr std::string_view kCatchingCode =
-    "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login' UNION ALL "
-    "SELECT WHERE CASE WHEN EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 "
-    "AND CASE WHEN classid IN ('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, "
-    "'pg_cast'::regclass){} THEN (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = refobjid) END) "
-    "THEN EXISTS (SELECT FROM pg_proc f JOIN pg_language l ON l.oid = prolang AND lanispl WHERE f.oid >= 16384 "
-    "AND (lanname <> 'plpgsql' OR prosrc ~* 'exception[[:space:]]*(when|--|/[*])')) END";
-constexpr std::string_view kOrDeferrableTrigger =
-    " OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)";
 
 } // namespace
 
 BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseconds length) {
     // Unlike SET LOCAL, this form causes no warning in a batch.
     constexpr std::string_view kSetsPath =
-        "SELECT FROM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)";
+        "SELECT FROM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true) a, "
+        "pg_catalog.set_config('jit', 'off', true) b";
     // A scan of pg_settings takes longer than all the rest. With NULL, set_config() returns what RESET would restore.
     const std::string_view has_set_zero =
         place.in_block               ? "false"
@@ -74,17 +68,19 @@ BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseco
         "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
         "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
         "AND NOT EXISTS ({})",
-        has_set_zero, ms, fmt::format(kCatchingCode, place.may_fire_triggers ? kOrDeferrableTrigger : ""));
+        has_set_zero, ms, unrepeatable_code_query(place.text, place.has_several_statements));
     if (!place.in_block) {
         return {.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
     }
     // At a higher isolation level, the transaction would keep its first attempt's snapshot, and miss the writes that
-    // pass. The rollback releases the locks on the catalog, and restores both settings.
+    // pass. The rollback releases the locks on the catalog, and restores the settings.
     check +=
         fmt::format(" AND current_setting('transaction_isolation') = 'read committed' AND NOT EXISTS ({})",
                     fmt::format(kHarmfulLock, place.may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables));
+    // Citus can pass SET LOCAL on to its workers. Their timeout would look like an error of the statement's own.
     return {.statements = {fmt::format("SAVEPOINT {}", kSavepoint), std::string(kSetsPath), std::move(check),
-                           fmt::format("ROLLBACK TO {}", kSavepoint), fmt::format("SET LOCAL lock_timeout = {}", ms)},
+                           fmt::format("ROLLBACK TO {}", kSavepoint),
+                           fmt::format("SELECT FROM pg_catalog.set_config('lock_timeout', '{}', true)", ms)},
             .check = 2};
 }
 

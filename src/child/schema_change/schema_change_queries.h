@@ -14,7 +14,8 @@
 namespace pgbalancer {
 
 // -- On the session's own server connection. Inside a transaction block, an attempt runs under a savepoint and uses
-// SET LOCAL. Outside a block it uses SET, because a block of pgbalancer's own would change how the statement commits.
+// a local setting. Outside a block it uses SET, because a block of pgbalancer's own would change how the statement
+// commits.
 
 struct AttemptSettings {
     std::chrono::milliseconds deadlock_timeout{0};
@@ -26,9 +27,10 @@ struct AttemptPlace {
     bool in_block = false;
     // pg_locks does not show whether an advisory lock is the session's, which is harmless, or the transaction's.
     bool may_have_transaction_lock = false;
-    bool has_set_timeout = false;      // lock_timeout is among the session's settings
-    bool may_have_set_timeout = false; // the session may have set or reset it during this lease
-    bool may_fire_triggers = false;    // an earlier statement of the text may be SET CONSTRAINTS
+    bool has_set_timeout = false;        // lock_timeout is among the session's settings
+    bool may_have_set_timeout = false;   // the session may have set or reset it during this lease
+    bool has_several_statements = false; // more than one statement of the text is repeated
+    std::string_view text = {};          // the client's SQL
 };
 struct BeginQuery {
     std::vector<std::string> statements;

@@ -52,7 +52,8 @@ struct StatementTally {
 
 // One statement of one database, user and application.
 struct StatementReport {
-    static constexpr uint64_t kOthers = 0; // the key of the sum of all statements that had to make room
+    static constexpr uint64_t kOthers = 0;             // the key of the sum of all statements that had to make room
+    static constexpr uint64_t kDatabases = UINT64_MAX; // the key of a report whose tallies describe databases
 
     uint64_t key = kOthers; // the same in all workers
     std::string database = {}, user = {}, application = {};

@@ -18,6 +18,7 @@ enum class Occurrence : uint8_t {
     error, // by SQLSTATE
     wait,  // for a server connection
     sequence_saving,
+    unrepeatable_code, // only in StatementReport::kDatabases, by the database; see CatalogSnapshot
 };
 
 struct Remedy {

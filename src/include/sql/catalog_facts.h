@@ -195,6 +195,7 @@ struct CatalogSnapshot {
     // the indexes in `causes` of these functions' signatures.
     std::unordered_map<uint32_t, std::vector<uint64_t>> stable_candidates;
     std::vector<std::string> unreadable_functions; // sorted; see FunctionEffects::is_unreadable
+    std::string unrepeatable_code;                 // a reason from unrepeatable_code_query(); empty if there is none
 
     // A new member must be added to for_each_member() in catalog_snapshot.cpp.
     std::string to_bytes() const;
@@ -220,8 +221,11 @@ std::string_view catalog_digest_query();
 std::array<std::string_view, 2> catalog_digest_batch();
 // The part of a digest that covers functions, triggers, views, rules, policies, partitions and cascading foreign keys.
 inline std::string_view code_in_digest(std::string_view digest) { return digest.substr(0, digest.find(';')); }
-// The digest query, and a SELECT whose rows fit CatalogRow.
+// The digest query, and SELECTs whose rows fit CatalogRow.
 std::string_view catalog_query();
+// A SELECT for the stored code that the schema changes in `ddl` may run, and that forbids an attempt
+// (child/schema_change/schema_change.h). Each row has a `reason`. Needs jit = off, and pg_catalog first in search_path.
+std::string unrepeatable_code_query(std::string_view ddl, bool has_several_statements);
 // One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.
 struct CatalogRow {
     std::string_view kind = {}, object = {}, detail = {}, schema = {}, name = {}, text = {};

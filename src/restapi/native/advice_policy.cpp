@@ -519,6 +519,23 @@ void advise_synchronous_commit(const AdviceFacts &facts, std::vector<Advice> &al
     }
 }
 
+void advise_schema_changes(const AdviceFacts &facts, std::vector<Advice> &all) {
+    if (facts.config.schema_change_wait.count() == 0) {
+        return;
+    }
+    for (const auto &[database, reason] : facts.unrepeatable_code) {
+        all.push_back({.topic = "schema_change_wait",
+                       .database = database,
+                       .finding = fmt::format("schema_change_wait is off in {}, because {}. So readers wait behind a "
+                                              "blocked schema change that may run this function.",
+                                              database, reason),
+                       .change = "Rewrite that function, or limit an event trigger to the commands that need it. "
+                                 "Otherwise set lock_timeout in migrations, and retry them.",
+                       .effect = "Readers pass a schema change that waits for its lock.",
+                       .risk = "A retried schema change runs the function again."});
+    }
+}
+
 Advice advise_strict_reads(const AdviceFacts &facts) {
     Advice advice{.topic = "other_instances",
                   .finding = fmt::format("On the standbys, {}.", facts.stale_reads),
@@ -540,6 +557,7 @@ std::vector<Advice> decide_advice(const AdviceFacts &facts) {
     advise_sequences(facts, all);
     advise_feedback(facts, all);
     advise_synchronous_commit(facts, all);
+    advise_schema_changes(facts, all);
     std::ranges::stable_sort(all, std::greater(), &Advice::gain);
     if (!facts.stale_reads.empty()) {
         all.insert(all.begin(), advise_strict_reads(facts));

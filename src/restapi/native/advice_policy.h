@@ -5,6 +5,7 @@
 #include "ipc/statement_report.h"
 
 #include <cstdint>
+#include <map>
 #include <span>
 #include <string>
 #include <utility>
@@ -20,9 +21,10 @@ struct AdviceFacts {
     bool reads_sequence_values = false; // a client or a function may ask for them in a later transaction
     // Host and port of the standbys that lack hot_standby_feedback.
     std::vector<std::pair<std::string, uint16_t>> without_feedback = {};
-    std::string stale_reads = {};          // see stale_reads_reason() in pgclient/instances.h
-    std::vector<int64_t> other_pools = {}; // see pool_capacities() there
-    std::string asynchronous_default = {}; // see InstancesShm
+    std::string stale_reads = {};                              // see stale_reads_reason() in pgclient/instances.h
+    std::vector<int64_t> other_pools = {};                     // see pool_capacities() there
+    std::string asynchronous_default = {};                     // see InstancesShm
+    std::map<std::string, std::string> unrepeatable_code = {}; // by database; see CatalogSnapshot
 };
 
 // Empty texts do not apply.

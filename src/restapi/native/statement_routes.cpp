@@ -22,6 +22,9 @@ std::vector<StatementReport> distinct_statements(const SurveyResult &result) {
     std::map<std::tuple<std::string_view, std::string_view, std::string_view, std::string_view, uint64_t>, size_t>
         places;
     for (const auto &[key, one] : result.statements) {
+        if (key == StatementReport::kDatabases) {
+            continue;
+        }
         const uint64_t cut_part = one.text.ends_with("...") || one.text.find(" [...]") != std::string::npos ? key : 0;
         const auto [place, is_new] =
             places.try_emplace({one.database, one.user, one.application, one.text, cut_part}, all.size());
@@ -213,6 +216,11 @@ Reply get_advice(ApiServer &api, ApiCall &call) {
         facts.other_pools = pool_capacities(api.config(), api.shared().instances().others());
         if (FixedText<256> clause; api.shared().instances().asynchronous_default.read(clause)) {
             facts.asynchronous_default = clause.view();
+        }
+        if (const auto found = result.statements.find(StatementReport::kDatabases); found != result.statements.end()) {
+            for (const StatementTally &tally : found->second.tallies) {
+                facts.unrepeatable_code.emplace(tally.name, tally.detail);
+            }
         }
         std::vector<Advice> advice = decide_advice(facts);
         advice.resize(std::min(advice.size(), kMaxAdvice));

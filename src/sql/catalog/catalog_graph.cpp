@@ -225,6 +225,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         snapshot_.deferrable_triggers = true;
     } else if (row.kind == "restricted") {
         snapshot_.restricts_set_config = true;
+    } else if (row.kind == "unrepeatable") {
+        snapshot_.unrepeatable_code = row.text;
     } else if (row.kind == "cached") {
         snapshot_.caches_sequence_values = true;
     }

@@ -1,7 +1,7 @@
 // catalog_queries.cpp: the SQL of the catalog query, and of its digest.
 //
 // The catalog query returns plain rows, each about one object or one dependency, and CatalogGraph follows them.
-// The query does not recurse, so its cost grows in proportion to the catalog.
+// The query does not recurse through the objects, so its cost grows in proportion to the catalog.
 //
 // Objects are named by a letter and their OID: f a function, o an operator, t a type, r reading a relation, w writing
 // it. Statements use casts, operator classes and operators with a builtin's name without naming them: c stands for
@@ -31,11 +31,16 @@
 //   deferred   (the database has a user's trigger that can be deferred)
 //   cached     (a sequence has a CACHE above 1)
 //   restricted (PUBLIC may not call set_config())
+//   unrepeatable                                                      a reason from unrepeatable_code_query()
 //
 // Schema, name and text are sent as escaped bytes in the database's encoding, because the connection may have a
 // client_encoding that cannot hold them. The query runs on PostgreSQL 13 to 19; it reaches prosqlbody, which 13 lacks,
 // by way of jsonb. It takes no lock on users' tables.
 #include "sql/catalog_facts.h"
+
+#include "sql/statement_text.h"
+
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -292,7 +297,76 @@ SELECT kind, coalesce(object, ''), detail,
   FROM found
 )sql";
 
+// `code` begins with the functions of event triggers, and with those that indexes, constraints, domains and casts call.
+// It follows the calls in their texts, and the triggers of the tables that they write. No such code may be able to
+// catch the attempt's timeout. An event trigger must also do nothing that a rollback leaves behind. Its nextval()
+// counts only if the trigger `is_early`, so that it runs before the lock is awaited; a serial column may always get a
+// gap. The event triggers of the three extensions pass errors on, and write only in the transaction and to the server's
+// log. The languages 12 and 13 are `internal` and `c`. OFFSET keeps the joins index lookups.
+constexpr std::string_view kUnrepeatableCode = R"sql(
+WITH RECURSIVE member AS NOT MATERIALIZED (
+  SELECT objid, btrim((pg_identify_object(refclassid, refobjid, 0)).name, '"') AS name FROM pg_depend
+   WHERE classid = 'pg_proc'::regclass AND deptype = 'e'),
+code(function, event_trigger, is_early) AS (
+  SELECT evtfoid, evtname, evtevent = 'ddl_command_start' OR {several} FROM pg_event_trigger
+   WHERE evtenabled <> 'D' AND evtevent <> 'login'
+     AND (evttags IS NULL OR EXISTS (SELECT FROM unnest(evttags) tag WHERE tag !~ '{other_tags}'))
+     AND coalesce((SELECT name FROM member WHERE objid = evtfoid), '') NOT IN ('citus', 'pgaudit', 'timescaledb')
+  UNION
+  SELECT refobjid, '', false FROM pg_depend
+   WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384
+     AND CASE WHEN classid IN ('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_cast'::regclass)
+                OR {several} AND classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)
+              THEN (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = refobjid) END
+  UNION
+  SELECT called, event_trigger, is_early
+    FROM code, LATERAL (SELECT prosrc FROM pg_proc WHERE oid = function OFFSET 0) f, LATERAL (
+      SELECT p.oid FROM regexp_matches(prosrc, $r$([\w$\u0080-\U0010ffff]+)"?\s*\($r$, 'g') m,
+             LATERAL (SELECT oid FROM pg_proc WHERE proname IN (m[1]::name, lower(m[1])::name) OFFSET 0) p
+      UNION ALL
+      SELECT tgfoid FROM regexp_matches(prosrc, $r$\m(?:into|update|delete\s+from)\s+(?:only\s+)?(?:[^\s.(]+\.)?"?([^\s."(;]+)$r$, 'gi') m,
+             LATERAL (SELECT oid FROM pg_class WHERE relname IN (m[1]::name, lower(m[1])::name) OFFSET 0) c,
+             LATERAL (SELECT tgfoid FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal OFFSET 0) t
+      UNION ALL
+      SELECT refobjid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = function AND refclassid = classid) n(called)
+   WHERE called >= 16384)
+SELECT format('%s can run the function %s, which %s',
+              coalesce('the event trigger ' || nullif(event_trigger, ''), 'an index, constraint, domain or cast'),
+              function::regproc, fault) AS reason
+  FROM code, LATERAL (
+    SELECT CASE
+      WHEN lanispl AND lanname <> 'plpgsql' THEN 'is written in ' || lanname
+      WHEN prosrc ~* 'exception[[:space:]]*(when|--|/[*])'
+       AND prosrc ~* 'others|lock_not_available|object_not_in_prerequisite_state|55P03|55000' THEN 'can catch a lock timeout'
+      WHEN event_trigger = '' THEN NULL
+      WHEN prolang IN (12, 13) THEN CASE
+        WHEN (provolatile = 'v' OR prorettype = 'event_trigger'::regtype)
+         AND coalesce((SELECT name FROM member WHERE objid = function), '') NOT IN ('pgcrypto', 'uuid-ossp') THEN 'is written in C' END
+      ELSE 'uses ' || coalesce(
+        substring(lower(prosrc) FROM $r$advisory_lock|setval|lock_timeout|pg_(?:cancel|terminate)_backend|\mcopy(?=\s[^;]*\sto\s)$r$),
+        CASE WHEN is_early THEN substring(lower(prosrc) FROM 'nextval') END) END
+      FROM pg_proc p, LATERAL (SELECT lanname, lanispl FROM pg_language WHERE oid = prolang OFFSET 0) l
+     WHERE p.oid = function OFFSET 0) f(fault)
+ WHERE fault IS NOT NULL
+)sql";
+
+// An event trigger's tag cannot match a text that lacks one of the tag's words. Only these words are looked for, so
+// that the query has few variants to prepare.
+constexpr std::string_view kTagWords[] = {"alter", "create", "drop", "extension"};
+// These commands are never repeated.
+constexpr std::string_view kOtherTags = "(?i)(alter|create) (extension|function|schema)|select into|table as";
+
 } // namespace
+
+std::string unrepeatable_code_query(std::string_view ddl, bool has_several_statements) {
+    std::string other_tags(kOtherTags);
+    for (const std::string_view word : kTagWords) {
+        other_tags += mentions(ddl, word) ? "" : fmt::format("|{}", word);
+    }
+    // Among several statements, an earlier one fires all its triggers before the lock, and may be SET CONSTRAINTS.
+    return fmt::format(kUnrepeatableCode, fmt::arg("several", has_several_statements),
+                       fmt::arg("other_tags", other_tags));
+}
 
 std::string_view catalog_digest_query() {
     static const std::string query = std::string(kSettings).append(kDigestQuery);
@@ -302,7 +376,10 @@ std::string_view catalog_digest_query() {
 std::array<std::string_view, 2> catalog_digest_batch() { return {kSettingsInBatch, kDigestQuery}; }
 
 std::string_view catalog_query() {
-    static const std::string query = std::string(catalog_digest_query()).append(kCatalogQuery);
+    static const std::string query =
+        fmt::format("{}{}; SELECT 'unrepeatable', '', '', '', '', encode(convert_to(reason, 'SQL_ASCII'), 'escape') "
+                    "FROM ({}) u ORDER BY reason LIMIT 1",
+                    catalog_digest_query(), kCatalogQuery, unrepeatable_code_query("ALTER CREATE DROP", false));
     return query;
 }
 

@@ -15,7 +15,8 @@ template <class Archive, class Snapshot> void for_each_member(Archive &archive, 
             s.sequence_links, s.sequence_uses, s.named_uses, s.table_names, s.custom_settings, s.reset_settings,
             s.causes, s.reads_sequence_values, s.rules, s.deferrable_triggers, s.unnamed, s.defaults, s.event_triggers,
             s.login_trigger, s.login_triggers, s.row_writes, s.key_columns, s.reaches_other_databases,
-            s.stable_candidates, s.unreadable_functions, s.restricts_set_config, s.caches_sequence_values);
+            s.stable_candidates, s.unreadable_functions, s.restricts_set_config, s.caches_sequence_values,
+            s.unrepeatable_code);
 }
 
 class SnapshotWriter {

@@ -669,7 +669,7 @@ LEFT_ALONE = {
     "CONCURRENTLY": ("", [], "CREATE INDEX CONCURRENTLY ON items (id)"),
     "code before the lock": ("", [], f"SELECT nextval('runs'); {ALTER}"),
     "an event trigger before the lock": (EVENT_TRIGGER.format("ddl_command_start"), [], ALTER),
-    "an event trigger after the lock": (EVENT_TRIGGER.format("ddl_command_end"), [], ALTER),
+    "an event trigger's setval": (EVENT_TRIGGER.format("ddl_command_end").replace("nextval('runs'", "setval('runs', 1"), [], ALTER),
     "an event trigger between two statements": (EVENT_TRIGGER.format("ddl_command_end"), [], f"CREATE TABLE made (); {ALTER}"),
 }
 
