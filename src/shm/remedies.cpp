@@ -15,7 +15,7 @@ std::span<const Remedy> all_remedies() {
         {on_primary, "write"},
         {on_primary, "session state"},
         {on_primary, "transaction control"},
-        {on_primary, "unreadable", "Shorten the statement, and use syntax that PostgreSQL 15 accepts."},
+        {on_primary, "unreadable", "Shorten the statement, and use no syntax newer than the grammar that pgbalancer --version names."},
         {on_primary, "locks"},
         {on_primary, "volatile function", "If the function only reads, and no statement that writes calls it, declare it STABLE.",
          "A STABLE function cannot write, and does not see the rows that the calling statement writes. PostgreSQL might reuse the result instead of calling the function again."},
@@ -50,7 +50,7 @@ std::span<const Remedy> all_remedies() {
         {probe, "session state", "If only one transaction needs a lock or cursor, use pg_advisory_xact_lock or omit HOLD. Use the driver's prepared statements.", "Such locks and cursors end with their transaction."},
         {probe, "DO", "Move the DO block's code into a function."},
         {probe, "DDL"},
-        {probe, "unreadable", "Shorten the statement, and use syntax that PostgreSQL 15 accepts."},
+        {probe, "unreadable", "Shorten the statement, and use no syntax newer than the grammar that pgbalancer --version names."},
         {probe, "catalog unknown"},
         {probe, "other"},
 
