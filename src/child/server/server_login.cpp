@@ -198,8 +198,21 @@ LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view da
     return Outcome::resume;
 }
 
-std::string make_startup_packet(const Pool &pool, const ParameterSet &settings, bool with_options) {
+static bool is_citus_standby(const SharedState &shared, int node) {
+    NodePosition position;
+    NodeSnapshot snapshot;
+    return node != kPlainNode && shared.read_position(node, position) && position.has_citus &&
+           shared.read_node(node, snapshot) && snapshot.role == NodeRole::standby;
+}
+
+// Citus sends a subquery's result to the coordinator's address, which is the primary's. A standby that reads its own
+// copy of a reference table then finds no such result, and answers as if it were empty. So it must not read that copy.
+std::string make_startup_packet(const Pool &pool, const ParameterSet &settings, bool with_options,
+                                bool for_citus_standby) {
     StartupSettings all = pool.target().settings; // the session's own come later, and so win
+    if (for_citus_standby) {
+        all.emplace_back("citus.enable_local_execution", "off");
+    }
     for (const auto &entry : settings.entries()) {
         ParameterSet::Entry given = setting_in_statement(entry.value);
         all.emplace_back(std::move(given.name), std::move(given.value));
@@ -218,7 +231,8 @@ void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &sta
         pool_.mark_not_uniform();
     }
     const bool with_options = subpool_of(*this).logins.takes_options(worker_.now_ms());
-    begin_opening(node, make_startup_packet(pool_, *startup, with_options), std::move(addresses));
+    begin_opening(node, make_startup_packet(pool_, *startup, with_options, is_citus_standby(worker_.shared(), node_)),
+                  std::move(addresses));
 }
 
 void ServerConnection::open_replication(const NodeSnapshot &node, std::string startup_packet,
@@ -503,7 +517,8 @@ bool ServerConnection::retry_without_options() {
         return false;
     }
     opening_ = make_opening_again({});
-    opening_->startup_packet = make_startup_packet(pool_, *startup_settings(), false);
+    opening_->startup_packet =
+        make_startup_packet(pool_, *startup_settings(), false, is_citus_standby(worker_.shared(), node_));
     opening_->dropped_options = true;
     start_connect(address_);
     return true;

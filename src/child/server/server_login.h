@@ -26,7 +26,8 @@ class KeyCache;
 class Pool;
 
 // Returns the startup packet for a connection of this pool. `settings` holds statements (setting_statement).
-std::string make_startup_packet(const Pool &pool, const ParameterSet &settings, bool with_options);
+std::string make_startup_packet(const Pool &pool, const ParameterSet &settings, bool with_options,
+                                bool for_citus_standby = false);
 
 // The messages of one login. Takes messages and returns answers, without a socket or a clock. No message is trusted.
 class LoginToServer {

@@ -24,6 +24,9 @@ constexpr auto kSearchSpacing = 10s;
 constexpr auto kDetailsSpacing = 2s;
 constexpr auto kSettingsSpacing = 1s;
 
+constexpr const char *kWasReloadedQuery = "SELECT pg_catalog.pg_conf_load_time() OPERATOR(pg_catalog.>) backend_start "
+                                          "FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid())";
+
 // ---- The query for the details that monitoring shows ----
 
 // In both queries, {} stands for kServerId, which is also the start time.
@@ -349,6 +352,21 @@ void PositionConnection::on_settings_answer(const PGresult &answer) {
         return;
     }
     ServerSettings settings = parse_server_settings(answer);
+    if (!settings.has_citus()) {
+        report_settings(std::move(settings));
+        return;
+    }
+    connection_.query(kWasReloadedQuery, NodeConnection::kNoDeadline, [this, settings](const PGresult &reloaded) {
+        if (!connection_.is_idle() || result_single_row(reloaded) == std::vector<std::string>{"t"}) {
+            connection_.close();
+            on_lost();
+        } else {
+            report_settings(settings);
+        }
+    });
+}
+
+void PositionConnection::report_settings(ServerSettings settings) {
     settings_due_ = monotonic_now() + (settings.refusal.empty() ? kSettingsSpacing : kRefusedSpacing);
     owner_.on_settings(node_, std::move(settings), queried_us_);
     send_query();

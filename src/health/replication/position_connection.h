@@ -26,7 +26,8 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
 // At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
 // reopened at most once a second. If the server keeps refusing the login or the query, the interval is ten seconds,
 // because the server logs each refusal. Details for monitoring are queried right after a position. The server's
-// settings are queried before the first position, and then every second.
+// settings are queried before the first position, and then every second. With Citus, a reload of the server ends the
+// connection (see ServerSettings::has_citus()).
 //
 // The connection has the server's search_path, so its statements must give the schema of each name and operator.
 class PositionConnection {
@@ -86,6 +87,7 @@ class PositionConnection {
     void on_position_answer(const PGresult &answer);
     void query_details();
     void on_settings_answer(const PGresult &answer);
+    void report_settings(ServerSettings settings);
     void log_error_once(std::string why);
 
     int node_;

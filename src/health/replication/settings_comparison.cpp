@@ -16,6 +16,14 @@ namespace {
 constexpr size_t kMaxNamedSettings = 3;
 constexpr size_t kMaxValueBytes = 100;
 
+constexpr std::string_view kSecondaryNodes = "citus.use_secondary_nodes";
+
+// For several servers behind one address, the value is a list.
+bool reads_secondaries(const ServerSettings &settings) {
+    const auto found = settings.values.find(kSecondaryNodes);
+    return found != settings.values.end() && found->second.find("always") != std::string::npos;
+}
+
 std::string normal_time_zone(std::string_view value) {
     constexpr std::string_view kUtc[] = {"utc",  "uct",   "universal", "zulu",     "gmt",
                                          "gmt0", "gmt+0", "gmt-0",     "greenwich"};
@@ -69,6 +77,8 @@ std::string normal_value(const ServerSettings &settings, const std::string &name
 
 bool has_answered(const std::optional<ServerSettings> &settings) { return settings && settings->refusal.empty(); }
 
+constexpr uint64_t kDigestOfNoPrimary = 2; // settings_digest() is always odd
+
 uint64_t settings_digest(const ServerSettings &settings, const std::vector<std::string> &names) {
     std::string all;
     for (const std::string &name : names) {
@@ -84,6 +94,11 @@ std::string settings_remark(const ServerSettings &standby, const ServerSettings 
         const bool own = !standby.refusal.empty();
         return fmt::format("gets no reads: {} settings cannot be read: {}", own ? "its" : "the primary's",
                            shortened((own ? standby : primary).refusal, 2 * kMaxValueBytes));
+    }
+    if (reads_secondaries(standby)) {
+        return fmt::format("gets no reads: {} is 'always', so Citus would read old data on its workers' standbys (set "
+                           "it to 'never', and reload the server)",
+                           kSecondaryNodes);
     }
     std::string text;
     size_t count = 0;
@@ -112,7 +127,13 @@ const char *const kSettingsQuery =
     // What a statement means
     "search_path, default_text_search_config, standard_conforming_strings, backslash_quote, transform_null_equals, "
     // Which rows a statement can see
-    "row_security, gin_fuzzy_search_limit, lo_compat_privileges, restrict_nonsystem_relation_kind}')";
+    "row_security, gin_fuzzy_search_limit, lo_compat_privileges, restrict_nonsystem_relation_kind, "
+    // Which servers Citus reads. No role or database can set these two.
+    "citus.cluster_name}') UNION ALL SELECT 'citus.use_secondary_nodes', setting, 'default' "
+    "FROM pg_catalog.current_setting('citus.use_secondary_nodes', 'true') setting "
+    "WHERE setting OPERATOR(pg_catalog.<>) ''";
+
+bool ServerSettings::has_citus() const { return values.contains(kSecondaryNodes); }
 
 ServerSettings parse_server_settings(const PGresult &answer) {
     ServerSettings settings;
@@ -135,7 +156,9 @@ ServerSettings parse_server_settings(const PGresult &answer) {
 
 SettingsComparison::SettingsComparison(SharedState &shared, const Config &config) : shared_(shared) {
     for (const BackendConfig &backend : config.backends) {
-        nodes_.push_back({.id = backend.id});
+        NodePosition known;
+        const bool has_citus = shared.read_position(static_cast<int>(nodes_.size()), known) && known.has_citus;
+        nodes_.push_back({.id = backend.id, .has_citus = has_citus});
     }
     compare();
 }
@@ -144,10 +167,25 @@ void SettingsComparison::take(int node, ServerSettings settings, int64_t queried
     Node &asked = nodes_[static_cast<size_t>(node)];
     asked.queried_us = queried_us;
     asked.lost = false;
+    if (settings.refusal.empty()) {
+        note_citus(node, settings);
+    }
     if (asked.settings != settings) {
         asked.settings = std::move(settings);
         compare();
     }
+}
+
+// Replaces the server connections that have logged in with wrong settings for Citus: with the former value of
+// citus.use_secondary_nodes, or without the setting that workers give a standby (make_startup_packet()).
+void SettingsComparison::note_citus(int index, const ServerSettings &settings) {
+    Node &node = nodes_[static_cast<size_t>(index)];
+    const bool is_new_on_standby = settings.has_citus() && !node.has_citus && index != primary_;
+    if (is_new_on_standby || (node.reads_secondaries && !reads_secondaries(settings))) {
+        shared_.renew(Renewal::node, SharedState::node_key(index));
+    }
+    node.has_citus = settings.has_citus();
+    node.reads_secondaries = reads_secondaries(settings);
 }
 
 void SettingsComparison::forget(int node) {
@@ -160,7 +198,11 @@ void SettingsComparison::forget(int node) {
 }
 
 void SettingsComparison::follow(int primary) {
-    primary_ = primary;
+    const int former = std::exchange(primary_, primary);
+    if (former >= 0 && former != primary && std::cmp_less(primary, nodes_.size()) &&
+        nodes_[static_cast<size_t>(primary)].has_citus) {
+        shared_.renew(Renewal::node, SharedState::node_key(primary)); // its connections have a standby's setting
+    }
     for (Node &node : nodes_) {
         if (node.lost) {
             node.settings.reset();
@@ -176,6 +218,7 @@ bool SettingsComparison::has_hidden_settings(int node) const {
 
 void SettingsComparison::describe(int node, NodePosition &position) const {
     position.settings_digest = nodes_[static_cast<size_t>(node)].digest;
+    position.has_citus = nodes_[static_cast<size_t>(node)].has_citus;
     position.settings_queried_us = nodes_[static_cast<size_t>(node)].queried_us;
 }
 
@@ -184,6 +227,9 @@ void SettingsComparison::compare() {
     for (size_t i = 0; i < nodes_.size(); i++) {
         Node &node = nodes_[i];
         node.digest = has_answered(node.settings) ? settings_digest(*node.settings, names) : 0;
+        if (node.digest != 0 && node.reads_secondaries && std::cmp_not_equal(i, primary_)) {
+            node.digest = kDigestOfNoPrimary;
+        }
         report(static_cast<int>(i), names);
     }
 }
@@ -202,7 +248,7 @@ std::vector<std::string> SettingsComparison::comparable_names() const {
     }
     std::vector<std::string> names;
     for (const auto &[name, count] : counts) {
-        if (count == answers) {
+        if (count == answers && name != kSecondaryNodes) {
             names.push_back(name);
         }
     }

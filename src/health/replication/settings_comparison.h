@@ -3,6 +3,9 @@
 //
 // Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
 // see a remark on that standby, and a log line when the difference begins and when it ends.
+//
+// With citus.use_secondary_nodes = always, a standby gets no reads whatever the primary has. Citus then reads its
+// workers' standbys, whose lag pgbalancer cannot see.
 #pragma once
 
 #include "config/config.h"
@@ -24,6 +27,10 @@ struct ServerSettings {
     // Settings that the querying role or database overrides. Clients may still get their unknown value from the files.
     std::vector<std::string> hidden;
     std::string refusal; // the server's error; empty if it has answered
+
+    // Returns true if the server has loaded Citus. A session keeps the values that Citus's compared settings had at its
+    // login, so only a new connection shows what a reload has changed.
+    bool has_citus() const;
 
     bool operator==(const ServerSettings &) const = default;
 };
@@ -58,10 +65,14 @@ class SettingsComparison {
         int64_t queried_us = 0;
         uint64_t digest = 0;
         bool lost = false;
+        // These two follow the last answer, even if the node was lost since.
+        bool has_citus = false;
+        bool reads_secondaries = false;
         std::string logged_remark = {};
         std::vector<std::string> logged_hidden = {};
     };
 
+    void note_citus(int index, const ServerSettings &settings);
     void compare();
     std::vector<std::string> comparable_names() const;
     void report(int index, const std::vector<std::string> &names);

@@ -322,6 +322,7 @@ struct NodePosition {
     ServerIds servers = {};
     bool replay_is_blocked = false; // standby: its replay waits for a lock, and new reads may queue behind it
     bool cancels_reads = false;     // standby: it lacks hot_standby_feedback, so a VACUUM can cancel a long read
+    bool has_citus = false;         // the server had loaded Citus at its last answer; valid in any epoch
     uint64_t replayed_lsn = 0;      // standby: like `lsn`, but also updated between two whole samples
     // The standby has replayed all that the primary had flushed by this time. Otherwise like `fresh_until_us`.
     int64_t confirmed_until_us = 0;
