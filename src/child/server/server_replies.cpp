@@ -399,7 +399,10 @@ bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_vi
     session_->on_failure(report, false);
     NodeCountersShm &counters = worker_.node_counters(node_);
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
-    const bool outlived = report.is_server_going_down() && session_->outlives_server();
+    // An error after the commit record, as Citus raises in a crash, is followed by this PANIC. If the session went on,
+    // the client would take that error for a rollback.
+    const bool has_committed = report.routine == "RecordTransactionAbort";
+    const bool outlived = report.is_server_going_down() && session_->outlives_server() && !has_committed;
     if (outlived) {
         log_at(LogLevel::info, "{}: server process {} is exiting: {}", server_name(), server_pid_, report.message);
     }
