@@ -14,6 +14,7 @@
 #include "common/tls_credentials.h"
 #include "common/unique_fd.h"
 #include "config/pool_capacity.h"
+#include "failover/citus.h"
 #include "failover/commands.h"
 #include "failover/conditions.h"
 #include "main/address/virtual_address.h"
@@ -26,6 +27,7 @@
 #include "pgclient/instances.h"
 #include "pgclient/logins.h"
 #include "pgclient/optional_functions.h"
+#include "pgclient/server_text.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -248,6 +250,8 @@ class ClusterCheck {
         find_primary();
         report_pool_mistakes();
         report_other_instances();
+        report_citus_secondaries();
+        report_citus_coordinator();
         try_commands();
         report(find_problems(cluster_));
         return std::move(findings_);
@@ -257,10 +261,12 @@ class ClusterCheck {
     struct Server {
         uint64_t system_identifier = 0; // 0 = not known
         uint32_t timeline = 0;
+        std::string address;  // the numeric address that the login has reached; empty if none
         std::string conninfo; // the server's primary_conninfo
         bool lacks_feedback = false;
         int max_connections = 0; // 0 = not known
         std::vector<std::string> hidden_databases;
+        Rows citus_databases; // the databases that may have Citus
         std::vector<OtherInstance> other_instances;
         std::vector<std::string> promoter_warnings;
     };
@@ -278,6 +284,7 @@ class ClusterCheck {
         if (!attempt.problem.empty()) {
             return;
         }
+        facts.address = PQhostaddr(attempt.connection.get());
         const BlockingConnection link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
         (void)link.run_script("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
         state.answers = ask_conditions(node, link);
@@ -309,6 +316,9 @@ class ClusterCheck {
         }
         if (state.role == NodeRole::primary) {
             facts.promoter_warnings = second_promoter_warnings(config_, link);
+        }
+        if (const auto names = has_citus(state.answers) ? link.query(kCitusDatabasesQuery) : Rows()) {
+            facts.citus_databases = *names;
         }
         if (const auto conninfo = link.query("SHOW primary_conninfo")) {
             facts.conninfo = conninfo->front().front();
@@ -404,6 +414,46 @@ class ClusterCheck {
         }
         for (const std::string &warning : primary.promoter_warnings) {
             findings_.push_back({.text = warning});
+        }
+    }
+
+    void report_citus_secondaries() {
+        for (int node = 0; node < size(); node++) {
+            if (reads_citus_secondaries(node_state(node).answers)) {
+                findings_.push_back(
+                    {.text = fmt::format("warning: {}: citus.use_secondary_nodes is always, so Citus reads old data on "
+                                         "its workers' standbys, and {} (set it to never, and reload the server)",
+                                         configured_node_label(backend(node)),
+                                         is_standby(node) ? "this node gets no reads" : "refuses writes")});
+            }
+        }
+    }
+
+    void report_citus_coordinator() {
+        if (cluster_.primary < 0) {
+            return;
+        }
+        std::vector<std::string> addresses(servers_.size());
+        std::ranges::transform(servers_, addresses.begin(), &Server::address);
+        const BackendConfig &primary = backend(cluster_.primary);
+        for (const std::vector<std::string> &row : server(cluster_.primary).citus_databases) {
+            ServerLogin login = admin_login(config_);
+            login.database = row.front();
+            LoginAttempt attempt = log_in(primary, login, kLoginTimeout);
+            const BlockingConnection link(std::move(attempt.connection), {});
+            const auto entry = read_coordinator_entry([&](const char *statement) {
+                return attempt.problem.empty() ? link.query(statement) : Error{tidy_message(attempt.problem)};
+            });
+            if (!entry) {
+                findings_.push_back(
+                    {.text = "warning: " + describe_unread_entry(entry.error(), login.database, primary)});
+            } else if (*entry) {
+                const EntryState state = classify_entry(**entry, config_, addresses, cluster_.primary);
+                if (state != EntryState::current) {
+                    findings_.push_back(
+                        {.text = "warning: " + describe_entry(**entry, state, login.database, primary)});
+                }
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 // run_failover().
 #include "common/log.h"
 #include "failover/commit_holders.h"
+#include "failover/operations/citus_coordinator.h"
 #include "failover/operations/fencing.h"
 #include "failover/operations/steps.h"
 #include "pgclient/server_queries.h"
@@ -112,6 +113,7 @@ Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
 // Points the other standbys to the promoted successor, and releases the clients. Returns the process's exit code.
 int complete(RunningOperation &op, const Succession &succession) {
     const int node = succession.successor;
+    const std::string of_citus = update_citus_coordinator(op, node);
     // With synchronous replication no commit completes until enough standbys follow, so clients are held until then.
     const std::vector<int> others = all_followers(op, succession);
     bool is_released = false;
@@ -127,8 +129,8 @@ int complete(RunningOperation &op, const Succession &succession) {
     if (!is_released) {
         op.reporter.promoted(node);
     }
-    return op.reporter.succeed(fmt::format("{} is the primary; {}{}{}", op.name(node), succession.loss,
-                                           problems.empty() ? "" : "; " + problems, succession.warnings));
+    return op.reporter.succeed(fmt::format("{} is the primary; {}{}{}{}", op.name(node), succession.loss,
+                                           problems.empty() ? "" : "; " + problems, of_citus, succession.warnings));
 }
 
 // Returns the node's history if it answers as a primary.

@@ -124,6 +124,9 @@ std::chrono::milliseconds ServerSession::add_awaited(std::vector<pollfd> &watche
 void ServerSession::begin(ServerQuery &query) {
     query.answer = Error{"no answer"};
     query_ = &query;
+    if (!query.database.empty() && std::exchange(target_.database, query.database) != query.database) {
+        close();
+    }
     if (connection_.state() == PgConnection::State::open) {
         send();
         return;
@@ -250,7 +253,7 @@ class RealSurroundings final : public Surroundings {
         for (int node = 0; node < std::ssize(context.config.backends); node++) {
             NodeObservation seen;
             const int version = context.shared->read_observation(node, seen) ? seen.server_version : 0;
-            for (auto *sessions : {&sessions_, &thread_sessions_}) {
+            for (auto *sessions : {&sessions_, &thread_sessions_, &database_sessions_}) {
                 sessions->emplace_back(context.config.backends[node],
                                        std::string(current_snapshot(*context.shared, node).address.view()),
                                        admin_login(context.config), version);
@@ -259,8 +262,11 @@ class RealSurroundings final : public Surroundings {
     }
 
     void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) override {
-        ServerSession::query_in_parallel(std::this_thread::get_id() == main_thread_ ? sessions_ : thread_sessions_,
-                                         queries, timeout, control_);
+        const bool names_database = !queries.empty() && !queries.front().database.empty();
+        std::vector<ServerSession> &sessions = std::this_thread::get_id() != main_thread_ ? thread_sessions_
+                                               : names_database                           ? database_sessions_
+                                                                                          : sessions_;
+        ServerSession::query_in_parallel(sessions, queries, timeout, control_);
     }
 
     Status run(CommandSpec command) override {
@@ -296,6 +302,7 @@ class RealSurroundings final : public Surroundings {
     const int control_; // the socket to the supervisor; -1 unless the operation is a recovery
     std::vector<ServerSession> sessions_;
     std::vector<ServerSession> thread_sessions_;
+    std::vector<ServerSession> database_sessions_; // for queries that name a database
     const std::thread::id main_thread_ = std::this_thread::get_id();
 };
 

@@ -19,6 +19,7 @@ namespace pgbalancer {
 struct ServerQuery {
     int node; // index in the operation's configuration
     std::string statement;
+    std::string database = {}; // if empty, the database of cluster_admin_user's login
     Result<Rows> answer = Error{};
 
     // Returns the only row of the answer, or null unless there is exactly one with this many columns.
@@ -32,8 +33,9 @@ class Surroundings {
   public:
     virtual ~Surroundings() = default;
 
-    // Runs the statements in parallel as cluster_admin_user, each on another node. After a timeout or a lost connection
-    // the answer is an error without a SQLSTATE, and the statement may have run or not.
+    // Runs the statements in parallel as cluster_admin_user, each on another node. All or none of them name a database.
+    // After a timeout or a lost connection the answer is an error without a SQLSTATE, and the statement may have run or
+    // not.
     virtual void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) = 0;
     virtual Status run(CommandSpec command) = 0; // see CommandRunner
     // Waits at least this long, as measured by common/clock.h.

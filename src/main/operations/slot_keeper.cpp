@@ -2,9 +2,12 @@
 
 #include "common/clock.h"
 #include "common/log.h"
+#include "failover/citus.h"
 #include "failover/conditions.h"
 
+#include <algorithm>
 #include <sys/wait.h>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -12,16 +15,29 @@ namespace {
 
 constexpr std::chrono::seconds kSlotPeriod{10};
 constexpr std::chrono::seconds kSlotPeriodAfterNews{1};
+constexpr std::chrono::seconds kCitusPeriod{1}; // doubles after each failure, because a round visits every database
+constexpr int kMaxCitusDoublings = 8;
 
 } // namespace
 
 void SlotKeeper::check(bool may_run) {
     nodes_.note_slots(nodes_.has_slots() || keeps_node_slots(config_));
-    const bool is_regular = nodes_.has_slots() || passes_on_replication_password(config_);
-    const bool is_needed = is_regular || config_.synchronous_mode != SynchronousMode::off;
-    if (!is_needed || !may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
+    if (!may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
         control_.reset();
+        citus_ = {};
+        return;
+    }
+    check_citus();
+    check_slots();
+}
+
+void SlotKeeper::check_slots() {
+    const bool is_regular = nodes_.has_slots() || passes_on_replication_password(config_);
+    if (!is_regular && config_.synchronous_mode == SynchronousMode::off) {
+        if (runs_slots_) {
+            control_.reset();
+        }
         return;
     }
     const bool has_news = last_ == SlotRound::changed || seen_event_ != shared_.last_event();
@@ -33,31 +49,56 @@ void SlotKeeper::check(bool may_run) {
     if (!is_regular && standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
-    if (const Status started = start(); !started) {
+    const Status started = start("slots", [this](OperationContext context) {
+        return static_cast<int>(run_slot_round(std::move(context), last_, nodes_.has_slots()));
+    });
+    runs_slots_ = static_cast<bool>(started);
+    if (!started) {
         log_at(LogLevel::warning, "use_slots: {}", started.error().message);
     }
 }
 
-Status SlotKeeper::start() {
+void SlotKeeper::check_citus() {
+    if (const int primary = shared_.primary_node(); primary != citus_.primary) {
+        if (citus_.is_running) {
+            control_.reset();
+        }
+        citus_ = {.primary = primary};
+    }
+    if (pid_ != 0 || citus_.is_done || monotonic_now() < citus_.not_before) {
+        return;
+    }
+    citus_.not_before = monotonic_now() + kCitusPeriod;
+    if (!has_citus(last_answers(shared_, citus_.primary))) {
+        return;
+    }
+    const Status started = start("citus", [this](OperationContext context) {
+        return run_citus_round(std::move(context), citus_.failures > 0) ? 0 : 1;
+    });
+    citus_.is_running = static_cast<bool>(started);
+    if (!started) {
+        log_at(LogLevel::warning, "could not check Citus's coordinator: {}", started.error().message);
+    }
+}
+
+Status SlotKeeper::start(const char *role, const std::function<int(OperationContext)> &round) {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
         return ends.error();
     }
-    const auto round = [&, primary = shared_.primary_node()] {
+    const auto body = [&, primary = shared_.primary_node()] {
         CommandRunner no_commands;
         Operation operation;
         operation.node = operation.old_primary = primary;
-        return static_cast<int>(run_slot_round({.config = config_,
-                                                .shared = &shared_,
-                                                .control = std::move(ends->child_end),
-                                                .operation = operation,
-                                                .commands = no_commands,
-                                                .needs_permission = config_.use_watchdog},
-                                               last_, nodes_.has_slots()));
+        return round({.config = config_,
+                      .shared = &shared_,
+                      .control = std::move(ends->child_end),
+                      .operation = operation,
+                      .commands = no_commands,
+                      .needs_permission = config_.use_watchdog});
     };
     const Result<pid_t> pid = fork_child(
-        title_,
-        {.role = "slots", .keep = {ends->child_end.get()}, .body = round, .leftover_files = {}, .watch = &watch_});
+        title_, {.role = role, .keep = {ends->child_end.get()}, .body = body, .leftover_files = {}, .watch = &watch_});
     if (!pid) {
         return pid.error();
     }
@@ -72,8 +113,14 @@ bool SlotKeeper::reap(pid_t pid, int wait_status) {
     }
     pid_ = 0;
     control_.reset();
-    last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
-    nodes_.note_slots(nodes_.has_slots() && last_ != SlotRound::removed);
+    if (std::exchange(runs_slots_, false)) {
+        last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
+        nodes_.note_slots(nodes_.has_slots() && last_ != SlotRound::removed);
+    } else if (std::exchange(citus_.is_running, false)) {
+        citus_.is_done = WIFEXITED(wait_status) && WEXITSTATUS(wait_status) == 0;
+        citus_.not_before = monotonic_now() + kCitusPeriod * (1 << citus_.failures);
+        citus_.failures = std::min(citus_.failures + 1, kMaxCitusDoublings);
+    }
     return true;
 }
 

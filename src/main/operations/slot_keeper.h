@@ -1,4 +1,5 @@
-// slot_keeper.h: decides when a round of use_slots runs (failover/node_slots.h), and forks its process.
+// slot_keeper.h: decides when a round runs, and forks its process. A round keeps the slots of use_slots
+// (failover/node_slots.h), or tells Citus its coordinator (failover/citus.h).
 //
 // Supervisor only. Rounds run on the leader, between operations. No operation waits for a round.
 #pragma once
@@ -12,6 +13,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
 #include <sys/types.h>
 
 namespace pgbalancer {
@@ -27,7 +29,19 @@ class SlotKeeper {
     bool reap(pid_t pid, int wait_status);
 
   private:
-    Status start();
+    // The rounds for Citus since the primary last changed, or since rounds were last forbidden.
+    struct CitusRounds {
+        int primary = -1;
+        bool is_running = false;
+        bool is_done = false;
+        int failures = 0;
+        std::chrono::nanoseconds not_before{0};
+    };
+
+    void check_slots();
+    void check_citus();
+    // Forks a process that exits with the result of `round`.
+    Status start(const char *role, const std::function<int(OperationContext)> &round);
 
     ProcessTitle &title_;
     const Config &config_;
@@ -37,6 +51,8 @@ class SlotKeeper {
     SlotRound last_ = SlotRound::changed;
     std::chrono::nanoseconds began_{0}; // this and the next: when the last round began
     uint64_t seen_event_ = 0;
+    CitusRounds citus_;
+    bool runs_slots_ = false; // the process runs a round of use_slots
     pid_t pid_ = 0;
     UniqueFd control_; // closing it stops the round before its next statement
 };
