@@ -3,6 +3,7 @@
 #include "failover/conditions.h"
 
 #include "common/text.h"
+#include "failover/citus.h"
 #include "failover/commands.h"
 #include "failover/decisions/checked_node.h"
 #include "failover/decisions/server_conditions.h"
@@ -161,6 +162,14 @@ std::string consumers_get_ahead(const CheckedNode &subject) {
     return subject.primary().answer("awaits_no_slot") == "true"
                ? "after a failover to this node, logical consumers could miss changes: the primary's "
                  "synchronized_standby_slots is empty"
+               : "";
+}
+
+std::string citus_would_refuse_writes(const CheckedNode &subject) {
+    return reads_citus_secondaries(subject.asked().answers) &&
+                   !reads_citus_secondaries(subject.primary().asked().answers)
+               ? "after a promotion of this node, Citus would refuse writes: the node has citus.use_secondary_nodes = "
+                 "always"
                : "";
 }
 
@@ -480,6 +489,12 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
      .problem = would_be_read_only,
      .hint = "remove the setting: a standby is read-only even without it"},
+    // Empty unless the server has loaded Citus.
+    {.name = kCitusCondition,
+     .query = "lower(current_setting('citus.use_secondary_nodes', true))",
+     .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
+     .problem = citus_would_refuse_writes,
+     .hint = "set it to never, and reload the server"},
 
     // A former primary's own failover slot is no copy, and is about to be dropped. PostgreSQL 17 added these columns.
     {.name = "logical_slots",

@@ -6,6 +6,7 @@
 
 #include "common/log.h"
 #include "failover/decisions/checked_node.h"
+#include "failover/operations/citus_coordinator.h"
 #include "ipc/operation_hints.h"
 
 #include <array>
@@ -200,6 +201,7 @@ class Switchover {
             return promoted;
         }
         const std::vector<int> others = followers(op_, successor_);
+        warnings_ += update_citus_coordinator(op_, successor_);
         op_.reporter.promoted(successor_);
         op_.reporter.progress(80, fmt::format("pointing the other standbys to {}", op_.name(successor_)));
         problems_of_followers_ = follow(op_, others, successor_, Cascading::kept);
