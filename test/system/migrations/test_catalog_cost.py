@@ -131,6 +131,7 @@ class Watched:
         """What the block does must cause no catalog query, and must leave reads on a standby that has not replayed it."""
         self.new_queries()
         with replay_paused(self.cluster):
+            self.cluster.primary.query("SELECT pg_logical_emit_message(true, 'test', '')")  # a standby that lacks no WAL is always fresh
             yield
             assert route_of(self.reader, READ) == ON_STANDBY
             assert self.new_queries() == 0
@@ -658,10 +659,10 @@ def test_another_database_under_the_same_name_gets_new_facts(logged, watch, repl
 
 # Texts that the grammar cannot read
 
-TOO_MANY_NAMES = ", ".join(f"1 AS {'c' * 55}{number}" for number in range(1300))
+TOO_MANY_TOKENS = ", ".join(f"n + n AS c{number}" for number in range(1500))
 UNREADABLE_SELECTS = {
     "too deeply nested": f"SELECT {TOO_DEEP} FROM resting",
-    "too long for the parser": f"SELECT {TOO_MANY_NAMES} FROM resting",
+    "too long for the parser": f"SELECT {TOO_MANY_TOKENS} FROM resting",
     "in a transaction": f"BEGIN; SELECT {TOO_DEEP} FROM resting; COMMIT",
 } | NEWER_SELECTS
 
@@ -678,11 +679,13 @@ def test_an_unreadable_select_causes_no_catalog_query_and_holds_no_read(shared, 
         run(client, batch(*select.split("; ")))
 
 
-def test_a_select_above_256_kib_causes_no_catalog_query(shared):
-    """Such a text is passed on unread, so it does keep reads on the primary until the standby has caught up."""
+def test_an_unread_select_causes_no_catalog_query(shared):
+    """These texts have no outline, so they do keep reads on the primary until the standby has caught up."""
     shared.new_queries()
+    long_names = ", ".join(f"1 AS {'c' * 55}{number}" for number in range(1300))
     with shared.connect() as client:
-        assert route_of(client, f"{READ} WHERE '{'x' * 4_300_000}' <> ''") == ("primary", "unreadable")
+        for select in f"SELECT {long_names} FROM resting", f"{READ} WHERE '{'x' * 4_300_000}' <> ''":
+            assert route_of(client, select) == ("primary", "unreadable")
     assert shared.new_queries() == 0
 
 
