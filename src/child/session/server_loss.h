@@ -2,7 +2,7 @@
 //
 // A lost server process takes its uncommitted work and all session state with it. A commit in progress may or may not
 // have succeeded, so it is never retried. The exception is a process that has reported its own termination: it has not
-// committed anything that it had not answered by then.
+// committed anything that it had not answered by then, unless it is a Citus coordinator.
 //
 // decide_loss() is pure. The client then gets every reply that it is owed, as PostgreSQL would send it: one error per
 // batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits no reply gets the error with its next

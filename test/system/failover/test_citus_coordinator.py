@@ -7,9 +7,11 @@ from threading import Event
 import pytest
 
 from support import frontend as fe
+from support.catalog_queries import reporting_client
 from support.citus import coordinators_of, running_citus
 from support.failover_steps import await_log
 from support.fake_server import ScriptedServer, accept_login, read_message
+from support.freshness import await_standby
 from support.inspection import ctl
 from support.moving_cluster import await_outcome, await_successor, end
 from support.postgres import HOST, USERS
@@ -190,6 +192,20 @@ def test_an_error_after_the_commit_record_does_not_look_like_a_rollback(cluster,
         client.send(fe.query(WRITE))
         assert [client.receive().kind for _ in range(2)] == [b"E", b"E"]
         assert client.receive_to_end() == []
+
+
+def test_a_terminated_write_has_an_unknown_outcome(citus):
+    """A worker may have committed the write, whatever becomes of the coordinator's process."""
+    balancer, coordinator = citus.balancer(backend_weight0=0), citus.nodes[0]
+    update = "UPDATE orders SET n = n + 1 WHERE id = 1"
+    terminate = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query = '{update}'"
+    with reporting_client(balancer, "shop") as reader:
+        await_standby(reader, "TABLE orders")  # the servers' settings are known
+    with coordinator.connect(dbname="shop") as blocker, blocker.transaction(), connected(balancer, "shop") as client:
+        blocker.execute(update)
+        client.send(fe.query(update))
+        await_condition(lambda: coordinator.query(terminate))
+        assert client.receive().sqlstate == "08007"
 
 
 def test_without_citus_a_switchover_visits_no_database(moving, guard):
