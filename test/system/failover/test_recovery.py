@@ -193,7 +193,7 @@ def test_it_can_be_watched(moving, guard, tmp_path):
     command = f"echo copying; echo '12/34 kB (37%), 0/1 tablespace'; until [ -e {tmp_path}/go ]; do sleep 0.1; done; exit 1"
     balancer = guard(recovery_command=command)
     recover(balancer, 2, "--force")
-    await_condition(lambda: re.search(r"recovery .* 37 .*copying", operations(balancer)), what="it says how far it has got")
+    await_condition(lambda: re.search(r"recovery .* 37 .*copied 12 kB of 34 kB", operations(balancer)), what="it says how far it has got")
     (tmp_path / "go").touch()
     await_outcome(balancer, "recovery")
 

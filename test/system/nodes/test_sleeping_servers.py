@@ -25,6 +25,9 @@ def logging_pair(session_directory):
     for server in cluster.servers:
         server.set(log_connections="on", log_statement="all", log_checkpoints="off")
         server.restart()
+    # The standby logs its first replayed record, which must not come during a test.
+    cluster.primary.query("SELECT pg_logical_emit_message(true, 'test', '')", application_name="observer")
+    await_condition(lambda: "redo starts" in cluster.standbys[0].log_text().rpartition("entering standby mode")[2])
     yield cluster
     cluster.stop()
 
