@@ -198,14 +198,11 @@ LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view da
     return Outcome::resume;
 }
 
-bool node_has_citus(const SharedState &shared, int node) {
-    NodePosition position;
-    return node != kPlainNode && shared.read_position(node, position) && position.has_citus;
-}
-
 static bool is_citus_standby(const SharedState &shared, int node) {
+    NodePosition position;
     NodeSnapshot snapshot;
-    return node_has_citus(shared, node) && shared.read_node(node, snapshot) && snapshot.role == NodeRole::standby;
+    return node != kPlainNode && shared.read_position(node, position) && position.has_citus &&
+           shared.read_node(node, snapshot) && snapshot.role == NodeRole::standby;
 }
 
 // Citus sends a subquery's result to the coordinator's address, which is the primary's. A standby that reads its own

@@ -24,10 +24,6 @@ namespace pgbalancer {
 
 class KeyCache;
 class Pool;
-class SharedState;
-
-// Whether the node's server had loaded Citus at its last replication check.
-bool node_has_citus(const SharedState &shared, int node);
 
 // Returns the startup packet for a connection of this pool. `settings` holds statements (setting_statement).
 std::string make_startup_packet(const Pool &pool, const ParameterSet &settings, bool with_options,

@@ -1,6 +1,5 @@
 #include "child/session/server_loss.h"
 
-#include "child/server/server_login.h"
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
 
@@ -134,8 +133,8 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
     // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
     was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.reported_end() == ReportedEnd::no);
     // A Query is committed when the last of its statements is answered. A Citus worker commits before its coordinator.
-    const bool completed = server.reported_end() != ReportedEnd::no ||
-                           node_has_citus(session.worker.shared(), server.node()) ||
+    const bool has_citus = session.database().facts.snapshot().functions.contains("citus_set_coordinator_host");
+    const bool completed = has_citus || server.reported_end() != ReportedEnd::no ||
                            server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
     was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
                             .probing = owed.probing || (ended && !was.rolls_back),

@@ -7,11 +7,9 @@ from threading import Event
 import pytest
 
 from support import frontend as fe
-from support.catalog_queries import reporting_client
 from support.citus import coordinators_of, running_citus
 from support.failover_steps import await_log
 from support.fake_server import ScriptedServer, accept_login, read_message
-from support.freshness import await_standby
 from support.inspection import ctl
 from support.moving_cluster import await_outcome, await_successor, end
 from support.postgres import HOST, USERS
@@ -149,6 +147,16 @@ def test_the_promotion_of_a_worker_changes_nothing(citus):
 
 
 @only_real
+def test_the_workers_learn_the_coordinator_although_they_lack_pgbalancers_role(citus):
+    citus.nodes[0].query("CREATE ROLE only_here LOGIN SUPERUSER")  # in a database without Citus
+    citus.cluster.await_replay()
+    balancer = citus.balancer(cluster_admin_user="only_here")
+    fail_over(citus, balancer)
+    assert coordinators_of(citus.workers, "shop") == {(HOST, citus.nodes[1].port)}
+    assert "tells its workers later" not in balancer.log_text()
+
+
+@only_real
 def test_the_former_coordinators_prepared_transactions_are_ended(citus):
     """Citus's own recovery is off. Its transactions are named citus_GROUP_PID_NUMBER_CONNECTION."""
     configure_all(citus.nodes, **{"citus.recover_2pc_interval": -1})
@@ -196,11 +204,10 @@ def test_an_error_after_the_commit_record_does_not_look_like_a_rollback(cluster,
 
 def test_a_terminated_write_has_an_unknown_outcome(citus):
     """A worker may have committed the write, whatever becomes of the coordinator's process."""
-    balancer, coordinator = citus.balancer(backend_weight0=0), citus.nodes[0]
+    balancer, coordinator = citus.balancer(sr_check_period=0), citus.nodes[0]  # a plain server has no replication checks either
     update = "UPDATE orders SET n = n + 1 WHERE id = 1"
     terminate = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query = '{update}'"
-    with reporting_client(balancer, "shop") as reader:
-        await_standby(reader, "TABLE orders")  # the servers' settings are known
+    await_condition(lambda: balancer.query("EXPLAIN ROUTE TABLE orders", dbname="shop")[0][4] != "catalog unknown")
     with coordinator.connect(dbname="shop") as blocker, blocker.transaction(), connected(balancer, "shop") as client:
         blocker.execute(update)
         client.send(fe.query(update))
