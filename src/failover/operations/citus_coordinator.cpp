@@ -16,6 +16,10 @@ using namespace std::chrono_literals;
 constexpr auto kCitusTimeInOperation = 3s;
 // The server enforces this limit, because clients queue behind a statement that waits for Citus's locks.
 constexpr std::string_view kCitusTimeout = "SET LOCAL statement_timeout = '1s'; ";
+// Citus logs in to the workers as the current role. They may lack cluster_admin_user, but have the extension's owner.
+constexpr std::string_view kAsCitusOwner =
+    "SELECT set_config('role', pg_get_userbyid(extowner), true) FROM pg_extension "
+    "WHERE extname = 'citus' AND pg_has_role(extowner, 'member'); ";
 
 // Rewrites the outdated entries in all databases of the primary.
 class CoordinatorUpdate {
@@ -48,7 +52,7 @@ class CoordinatorUpdate {
     // cannot end those on the coordinator while the entry is outdated. This may wait for a synchronous standby.
     void recover_transactions() {
         for (const std::string &database : with_entry_) {
-            (void)query(database, "SELECT recover_prepared_transactions()");
+            (void)query(database, std::string(kAsCitusOwner) + "SELECT recover_prepared_transactions()");
         }
     }
 
@@ -103,9 +107,10 @@ class CoordinatorUpdate {
             return address.error();
         }
         std::string remark;
-        if (const auto all = query(database, std::string(kCitusTimeout) + set_coordinator_statement(*address)); !all) {
-            const auto own = query(database, fmt::format("{}SELECT citus_update_node({}, {}, {})", kCitusTimeout,
-                                                         entry.id, sql_literal(address->host), address->port));
+        const std::string preamble = std::string(kCitusTimeout).append(kAsCitusOwner);
+        if (const auto all = query(database, preamble + set_coordinator_statement(*address)); !all) {
+            const auto own = query(database, fmt::format("{}SELECT citus_update_node({}, {}, {})", preamble, entry.id,
+                                                         sql_literal(address->host), address->port));
             if (!own) {
                 return own.error();
             }
