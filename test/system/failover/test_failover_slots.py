@@ -29,7 +29,7 @@ from support.waiting import await_condition
 pytestmark = [pytest.mark.pooler_only, pytest.mark.since_postgres(17)]
 
 RECIPE = code_blocks((ROOT / "doc/RECIPES.md").read_text())["Keep a logical consumer through a failover"]
-SERVER_SETTINGS, BALANCER_SETTING, SUBSCRIPTION, FORECAST = RECIPE
+SERVER_SETTINGS, BALANCER_SETTING, SUBSCRIPTION, COPIES = RECIPE
 USE_SLOTS = dict([BALANCER_SETTING.strip().split(" = ")])
 CREATE_SLOT = "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)"
 
@@ -65,7 +65,7 @@ def await_copies(standbys, count: int) -> None:
     def usable():
         for standby in standbys:
             standby.query("SELECT pg_reload_conf()")  # the slot sync worker sleeps for up to 30 s
-            assert standby.scalar("SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary") == count
+            assert len(standby.query(COPIES)) == count
         return True
 
     await_condition(usable, 90, "the standbys have copied the slots")
@@ -150,7 +150,7 @@ def test_the_recipe_keeps_every_change_through_switchovers_and_a_failover(moving
     third = list(range(2, count))
     await_consumers(0, [1, *third])
     await_copies(servers[1:], 2)
-    await_condition(lambda: "logical" not in balancer.command("ctl", *FORECAST.split()[1:]).stdout, 30, "the forecast has no warning")
+    await_condition(lambda: "logical" not in balancer.command("ctl", "forecast").stdout, 30, "the forecast has no warning")
     for number, (new, old) in enumerate([(1, 0), (0, 1)], 1):
         write()
         switch_to(balancer, new, number)  # the way back must itself wait for the former primary's new copies
