@@ -534,7 +534,7 @@ bool SessionSequences::can_unpin(const Session &session, bool urgent) {
            (!needs_values_on_server(session) || session.worker.now_ms() - session.activity_ms() >= kSequenceKeptMs);
 }
 
-// Ends a pin by sequence values. No probe ran during the pin, so other possible state is probed before the lease ends.
+// Ends a pin by sequence values. Most probes were skipped during the pin, so one runs before the lease ends.
 void SessionSequences::unpin(Session &session) {
     session.set_pins(kNotPinned);
     session.end_wait(Wait::hold); // the request waits again, in the pool's queue

@@ -13,6 +13,8 @@ namespace pgbalancer {
 
 std::string_view pin_reason_text(uint16_t reasons) {
     static_assert(kPinnedByCatalog == 1U << (kPinReasonNames.size() - 1));
+    // `sequence` tells an administrator that the session survives a switchover, so it must not hide another reason.
+    reasons &= (reasons & (kPinnedBySetting | kPinnedByUnknown)) != 0 ? ~kPinnedBySequence : ~kNotPinned;
     const auto lowest = static_cast<size_t>(std::countr_zero(reasons));
     return lowest < kPinReasonNames.size() ? kPinReasonNames[lowest] : std::string_view();
 }
@@ -275,7 +277,11 @@ bool wants_probe(uint16_t pins, uint32_t effects) {
         return (effects & (kMayUnpin | kResets | kDeallocatesAll)) != 0;
     }
     if (pins != kNotPinned) {
-        return false; // the probe runs when the session gives its connection up to other sessions
+        // The rest is probed when the session gives its connection up to other sessions. That includes LISTEN: with
+        // both pins, the session could never move to the listeners' shared connection.
+        constexpr uint32_t kAddsPin =
+            kPinTempObject | kPinHoldCursor | kPinAdvisoryLock | kPinPrepare | kPinSetting | kSetsRole;
+        return (effects & kAddsPin) != 0;
     }
     return (effects & kProbedEffects) != 0;
 }

@@ -278,6 +278,30 @@ def test_an_insert_ties_until_the_catalog_says_that_it_need_not(two_servers, dbn
         assert pin_reasons(two_servers, dbname) == ["sequence"]
 
 
+@pytest.mark.pooler_only
+def test_another_pin_is_shown_instead_of_a_sequence(two_servers, prepared_dbname):
+    """A switchover disconnects a session that is pinned by more than a sequence."""
+    reasons = {
+        "SELECT pg_advisory_lock(1)": "advisory lock",
+        "CREATE TEMP TABLE scratch (a int)": "temporary object",
+        "DECLARE c CURSOR WITH HOLD FOR SELECT 1": "holdable cursor",
+        "PREPARE p AS SELECT 1": "prepared statement",
+        "SET ROLE app": "setting",
+        "SET SESSION AUTHORIZATION app": "setting",
+        "SELECT setseed(0.5)": "unknown state",
+    }
+    shown = {}
+    for statement in reasons:
+        await_condition(lambda: pin_reasons(two_servers, prepared_dbname) == [], what="the session before has gone")
+        with connected(two_servers, prepared_dbname, "postgres") as client:
+            client.query("SELECT lastval()")
+            client.rows("SELECT nextval('numbers')")
+            assert pin_reasons(two_servers, prepared_dbname) == ["sequence"]
+            client.rows(statement)
+            (shown[statement],) = pin_reasons(two_servers, prepared_dbname)
+    assert shown == reasons
+
+
 def test_a_seed_stays_with_its_session(two_servers, same):
     replies = same(
         two_servers,
