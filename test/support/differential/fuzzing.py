@@ -4,6 +4,7 @@ import contextlib
 
 import psycopg
 
+from .. import frontend
 from ..locks import lasting_locks
 from ..postgres import PostgresCluster
 from ..raw_client import connected
@@ -11,6 +12,7 @@ from ..rest_client import RestClient
 from ..waiting import await_condition
 from . import schema
 from .differences import Difference, difference
+from .documented import is_documented
 from .generator import Generator
 from .operations import Operations
 from .runner import hold
@@ -42,6 +44,7 @@ class Differential:
         self._ask_for_sequences()
         self._observers: dict[tuple, psycopg.Connection] = {}
         self.statements = 0
+        self.left_out = 0  # steps; see documented.py
 
     def close(self) -> None:
         for observer in self._observers.values():
@@ -82,7 +85,12 @@ class Differential:
         # A read on a standby waits for a lock only when that standby has replayed the lock (doc/ROUTING.md, "Known limits").
         locked = [n for n, replies in enumerate(expected.replies) if any(m.kind == b"E" and m.sqlstate == "55P03" for m in replies)]
         got = hold(*self._through, conversation, self._locks, self.operations.happen, timeout, self._print_waits, rest_before=locked)
-        return difference(conversation, got, expected) or self._different_rows(conversation)
+        found, steps = difference(conversation, got, expected), conversation.steps
+        if found and is_documented(steps, found.place, found.kind, got, expected, self._locks_of_parse):
+            self.left_out += 1
+            rest = self.compare(conversation._replace(steps=steps[: found.place] + steps[found.place + 1 :]), timeout)
+            return rest and rest._replace(place=rest.place + (rest.place >= found.place))
+        return found or self._different_rows(conversation)
 
     def smallest(self, conversation: Conversation, found: Difference, seconds: float) -> str:
         """What is left of a conversation that differs, in words."""
@@ -101,6 +109,15 @@ class Differential:
         if key not in self._observers:
             self._observers[key] = self._primary.connect(dbname=dbname)
         return lasting_locks(self._observers[key])
+
+    def _locks_of_parse(self, text: str) -> list[str]:
+        with connected(*self._direct) as client:
+            client.query("BEGIN")
+            client.send(frontend.parse("", text), frontend.sync())
+            client.receive_ready()
+            locks = [lock for held in self._locks(self._names[0]) for lock in held]
+            client.query("ROLLBACK")
+        return locks
 
     def _print_waits(self) -> None:
         """A missing reply can rarely be reproduced, so the report of a failure shows what was waiting."""

@@ -42,6 +42,8 @@ _DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
 _MAKES_CUSTOM = re.compile(r"SET app\.")
 # A documented difference: a switchover disconnects listeners.
 _LISTENS = re.compile(r"\bLISTEN|listens")
+# A documented difference: `sequence` stays the reason of a pin after such a function, although a switchover then ends the session.
+_PINS_INSIDE = re.compile(r"makes_temp|prepares")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
 
@@ -118,6 +120,7 @@ class Generator:
             refused = refused or self._readers and _LEXICAL_SETTINGS.search(text)
             refused = refused or not alone and _MAKES_CUSTOM.search(text)
             refused = refused or self._operations and _LISTENS.search(text)
+            refused = refused or self._operations and self._weights["sequence"] and _PINS_INSIDE.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))
                 session.has_reset_path |= "options" in session.parameters and bool(_RESETS_PATH.search(text))

@@ -12,10 +12,12 @@ import pytest
 from support.backend import Message
 from support.balancer import PgBalancer
 from support.differential.differences import is_equivalent
+from support.differential.documented import has_only_more, is_of_finished_portal
 from support.differential.fuzzing import Differential
 from support.differential.steps import Conversation, Event, Part, Step
 from support.moving_cluster import ADMIN, MovingCluster, data_directories, installed
 from support.postgres import PostgresCluster
+from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -71,7 +73,7 @@ def _fuzz(made: Differential, statements: int, shrink_seconds: float, seed: str,
     try:
         made.run(seed, statements, shrink_seconds, most, character)
     finally:
-        print(f"seed {seed}: {made.statements} statements, {made.standbys.reads()} reads on standbys")
+        print(f"seed {seed}: {made.statements} statements, {made.standbys.reads()} reads on standbys, {made.left_out} steps left out")
     assert character or made.standbys.reads() > statements / 20, "standbys took part"
 
 
@@ -104,6 +106,26 @@ def test_a_parameter_status_may_come_early_only_before_ddl():
     assert not is_equivalent([tokyo, done, bound, dropped, ready], expected)
 
 
+def test_only_the_named_locks_of_one_transaction_are_excused():
+    assert has_only_more([["x"]], [], {"x"})
+    assert has_only_more([["a", "x"], ["b"]], [["a"], ["b"]], {"x"})
+    assert not has_only_more([], [["x"]], {"x"})
+    assert not has_only_more([["a", "x"]], [], {"x"})
+    assert not has_only_more([["x"]], [["a"]], {"x"})
+    assert not has_only_more([["a", "x"], ["b", "x"]], [["a"], ["b"]], {"x"})
+
+
+def test_only_a_finished_read_may_lose_its_portal():
+    read, written = (Message(b"C", tag) for tag in (b"SELECT 0\0", b"UPDATE 1\0"))
+    bound, suspended, row, ready = Message(b"2", b""), Message(b"s", b""), Message(b"D", b"\0\0"), Message(b"Z", b"T")
+    missing = Message(b"E", b"SERROR\0C34000\0Mtext\0\0")
+    assert is_of_finished_portal([read, ready], [missing], [read])
+    assert not is_of_finished_portal([read, ready], [missing], [row])
+    assert not is_of_finished_portal([], [read, missing], [read, read])
+    for last in written, bound, suspended:
+        assert not is_of_finished_portal([read, ready, last, ready], [missing], [read])
+
+
 def _query(who: str, sql: str) -> Step:
     return Step(who, (Part("query", (sql,)),))
 
@@ -126,6 +148,27 @@ RARE_CONVERSATIONS = {
 @pytest.mark.parametrize("name", RARE_CONVERSATIONS)
 def test_same_outcome_of_a_rare_conversation(differential, name):
     assert differential("global").compare(Conversation(RARE_CONVERSATIONS[name], {})) is None
+
+
+def test_the_steps_with_documented_differences_are_left_out(differential):
+    def step(*parts):
+        return Step("a", (*(Part(function, tuple(arguments)) for function, *arguments in parts), Part("sync")))
+
+    read = step(("parse", "", "SELECT 1"), ("bind", "w", ""), ("execute", "w", 2))
+    uses = [step(("execute", "w", 2)), step(("describe_portal", "w")), read]
+    portal = (_query("a", "BEGIN"), read, *uses)
+    explain = (_query("a", "BEGIN"), _query("a", "EXPLAIN (COSTS OFF) DELETE FROM a_serials"))
+    listing = _query("a", "SELECT name FROM pg_prepared_statements")
+    prepared = (step(("parse", "p1", "DELETE FROM a_view")), _query("a", "BEGIN"), listing)
+    made = differential("session")
+    for steps, documented in (prepared, 1), (portal, 3), (explain, 1):
+
+        def is_left_out():
+            made.left_out = 0
+            assert made.compare(Conversation(steps, {})) is None
+            return made.left_out == documented
+
+        await_condition(is_left_out, 30, "standbys serve the reads")
 
 
 @pytest.mark.parametrize("configuration", CONFIGURATIONS)
