@@ -104,7 +104,7 @@ def test_a_paused_session_keeps_its_values_but_one_with_other_state_ends(start, 
     await_catalog(paused, "orders")
     order, _ = (client.value(INSERT) for client in clients)
     last = paused.value("SELECT nextval('cached')")
-    with_table.query("CREATE TEMP TABLE own ()")
+    with_table.query("DO $$ BEGIN CREATE TEMP TABLE own (); END $$")  # only the switchover's probe finds the table
     assert pins(balancer) == ["sequence"] * 2
     ctl(balancer, "pause")
     paused.send(fe.query(ASK))
