@@ -7,12 +7,12 @@ import re
 from collections import Counter
 from collections.abc import Callable
 
-from .differences import comparable
+from .differences import Difference, comparable
 from .runner import Outcome
 from .steps import Step
 
 _EXPLAINED_WRITE = re.compile(r"EXPLAIN \(COSTS OFF\) DELETE FROM (\w+)")
-_NEEDS_ALL_PREPARED = re.compile(r"pg_prepared_statements|EXPLAIN.*EXECUTE|\b(PREPARE|EXECUTE|DEALLOCATE)\b.*;|;.*\b(PREPARE|EXECUTE|DEALLOCATE)\b")
+_NEEDS_ALL_PREPARED = re.compile(r"pg_prepared_statements|EXPLAIN.*EXECUTE|^(?=.*;).*\b(PREPARE|EXECUTE|DEALLOCATE)\b")
 _ONE_DEALLOCATION = re.compile(r"SAVEPOINT odbc; DEALLOCATE (\w+); RELEASE odbc")
 _READ_TAGS = (b"SELECT", b"SHOW", b"EXPLAIN", b"COPY")
 
@@ -48,7 +48,7 @@ def _prepared_again(steps: list[Step]) -> list[str]:
 
 def has_only_more(more: list[list[str]], fewer: list[list[str]], allowed: set[str]) -> bool:
     """Whether the locks of transactions differ only in that one transaction has some of `allowed` in addition."""
-    first, second = (Counter(map(frozenset, locks)) for locks in (more, fewer))
+    first, second = (Counter(frozenset(held) for held in locks) for locks in (more, fewer))
     larger, smaller = list((first - second).elements()), list((second - first).elements()) or [frozenset()]
     return len(larger) == len(smaller) == 1 and smaller[0] < larger[0] <= smaller[0] | allowed
 
@@ -79,12 +79,13 @@ def is_of_finished_portal(earlier: list, got: list, expected: list) -> bool:
     return is_finished and (ours == "34000" and theirs in ("C", "T", "n", "55000") or theirs == "42P03")
 
 
-def is_documented(steps: tuple, place: int, kind: tuple, got: Outcome, expected: Outcome, locks_of_parse: Callable[[str], list[str]]) -> bool:
-    """Of the first Difference of two outcomes. `locks_of_parse(text)` lists the locks that a Parse takes in PostgreSQL."""
+def is_documented(steps: tuple, found: Difference, got: Outcome, expected: Outcome, locks_of_parse: Callable[[str], list[str]]) -> bool:
+    """`locks_of_parse(text)` lists the locks that a Parse takes in PostgreSQL."""
+    place = found.place
     if not isinstance(steps[place], Step) or place >= min(len(got.replies), len(expected.replies)):
         return False
     own = {n: step for n, step in enumerate(steps[: place + 1]) if isinstance(step, Step) and step.who == steps[place].who}
-    if kind == ("locks",):
+    if found.kind == ("locks",):
         return _is_of_statements_not_run(list(own.values()), got.locks.get(place, []), expected.locks.get(place, []), locks_of_parse)
     earlier = [message for n, step in own.items() if n < place and _uses_portal(step) for message in got.replies[n]]
     return _uses_portal(steps[place]) and is_of_finished_portal(earlier, got.replies[place], expected.replies[place])

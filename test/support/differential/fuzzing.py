@@ -86,7 +86,7 @@ class Differential:
         locked = [n for n, replies in enumerate(expected.replies) if any(m.kind == b"E" and m.sqlstate == "55P03" for m in replies)]
         got = hold(*self._through, conversation, self._locks, self.operations.happen, timeout, self._print_waits, rest_before=locked)
         found, steps = difference(conversation, got, expected), conversation.steps
-        if found and is_documented(steps, found.place, found.kind, got, expected, self._locks_of_parse):
+        if found and is_documented(steps, found, got, expected, self._locks_of_parse):
             self.left_out += 1
             rest = self.compare(conversation._replace(steps=steps[: found.place] + steps[found.place + 1 :]), timeout)
             return rest and rest._replace(place=rest.place + (rest.place >= found.place))
