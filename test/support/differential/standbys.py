@@ -14,7 +14,7 @@ class Standbys:
 
     def __init__(self, cluster: PostgresCluster, target, dbname: str):
         self._cluster, self._target, self._dbname = cluster, target, dbname
-        self._is_stalled = False
+        self._is_stalled = True  # an earlier test's last conversation may have left them so
         self._earlier_reads = 0
         cluster.standbys[0].query(f"ALTER SYSTEM SET recovery_min_apply_delay = '{_DELAY}'")
         cluster.standbys[0].query("SELECT pg_reload_conf()")
