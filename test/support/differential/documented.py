@@ -60,6 +60,13 @@ def _is_of_statements_not_run(steps: list[Step], got: list, expected: list, lock
     return has_only_more(expected, got, explained) or has_only_more(got, expected, prepared)
 
 
+def _has_early_snapshot(own: dict[int, Step], replies: list[list]) -> bool:
+    """Whether a statement may have been prepared again since the session's last step that ended outside a transaction."""
+    numbers, steps = list(own), list(own.values())
+    first = max((n + 1 for n, number in enumerate(numbers[:-1]) if replies[number][-1].payload == b"I"), default=0)
+    return any(_prepared_again(steps[: n + 1]) for n in range(first, len(steps) - 1))
+
+
 def _uses_portal(step: Step) -> bool:
     return any(part.function in ("bind", "execute", "describe_portal") and part.arguments[:1] == ("w",) for part in step.parts)
 
@@ -87,5 +94,7 @@ def is_documented(steps: tuple, found: Difference, got: Outcome, expected: Outco
     own = {n: step for n, step in enumerate(steps[: place + 1]) if isinstance(step, Step) and step.who == steps[place].who}
     if found.kind == ("locks",):
         return _is_of_statements_not_run(list(own.values()), got.locks.get(place, []), expected.locks.get(place, []), locks_of_parse)
+    if found.kind == ("25001", "C"):  # SET TRANSACTION comes too late
+        return _has_early_snapshot(own, got.replies)
     earlier = [message for n, step in own.items() if n < place and _uses_portal(step) for message in got.replies[n]]
     return _uses_portal(steps[place]) and is_of_finished_portal(earlier, got.replies[place], expected.replies[place])

@@ -160,15 +160,19 @@ def test_the_steps_with_documented_differences_are_left_out(differential):
     explain = (_query("a", "BEGIN"), _query("a", "EXPLAIN (COSTS OFF) DELETE FROM a_serials"))
     listing = _query("a", "SELECT name FROM pg_prepared_statements")
     prepared = (step(("parse", "p1", "DELETE FROM a_view")), _query("a", "BEGIN"), listing)
+    described = (_query("a", "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY"), step(("describe_statement", "p1")))
+    # Session b takes the statement off the only server connection in use.
+    elsewhere = (step(("parse", "p1", "SELECT nextval('a_sequence')")), _query("b", "DO $$ BEGIN END $$; DEALLOCATE ALL"))
+    snapshot = (*elsewhere, *described, _query("a", "SET TRANSACTION READ WRITE"))
     made = differential("session")
-    for steps, documented in (prepared, 1), (portal, 3), (explain, 1):
+    for steps, documented in (snapshot, 1), (prepared, 1), (portal, 3), (explain, 1):
 
         def is_left_out():
             made.left_out = 0
             assert made.compare(Conversation(steps, {})) is None
             return made.left_out == documented
 
-        await_condition(is_left_out, 30, "standbys serve the reads")
+        await_condition(is_left_out, 30, "the difference shows")
 
 
 @pytest.mark.parametrize("configuration", CONFIGURATIONS)
