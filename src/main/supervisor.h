@@ -154,6 +154,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool give_up_vote() override;
     void take_back_vote() override;
     Inheritance bequest() const override;
+    uint64_t defaults_digest() const override { return shared_.defaults_digest(); }
     void replace_program();
     void take_inheritance();
     std::vector<SavedWorker> saved_for(int worker) const;

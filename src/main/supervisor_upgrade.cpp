@@ -136,7 +136,6 @@ Inheritance Supervisor::bequest() const {
     next.console_holds = shared_.console_holds();
     next.paused_since_us = requests_.paused_since_us();
     next.last_connection_number = shared_.pools().last_connection_number;
-    next.defaults_digest = shared_.defaults_digest();
     next.had_primary = nodes_.primary() >= 0;
     next.has_served = shared_.supervision().served_monotonic_us != 0;
     bequeath_lead(shared_.watchdog(), next);

@@ -309,6 +309,7 @@ void Upgrade::on_held(const UpgradeReportBody &report) {
         next_hold_ = monotonic_now() + kUpgradeHoldInterval;
         order(UpgradeStep::watch);
     } else if (order_.step == UpgradeStep::hold) {
+        defaults_digest_ = host_.defaults_digest();
         order(UpgradeStep::save, order_.force);
     } else {
         stage_ = Stage::saved;
@@ -332,6 +333,7 @@ void Upgrade::add_to(Inheritance &next) const {
     next.former_program = former_program_.get();
     next.kept.add("program", {}, program_.get());
     next.held_since_us = held_since_us_;
+    next.defaults_digest = defaults_digest_;
     next.sessions = report.sessions;
     next.ended_sessions = ended_ + report.replication;
     for (const auto &worker : workers_) {

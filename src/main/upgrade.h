@@ -36,6 +36,7 @@ class Upgrade {
       public:
         virtual std::string why_no_upgrade() const = 0; // empty if nothing forbids one now
         virtual Inheritance bequest() const = 0;        // without any descriptor
+        virtual uint64_t defaults_digest() const = 0;
         // Tells the other pgbalancers of a watchdog. Returns how long that takes.
         virtual std::chrono::milliseconds announce_upgrade(bool is_coming) = 0;
         // Gives up this pgbalancer's vote if its leader cannot do without it. Returns true when that is done.
@@ -99,6 +100,8 @@ class Upgrade {
     std::chrono::nanoseconds deadline_{0};
     std::chrono::nanoseconds next_hold_{0};
     int64_t held_since_us_ = 0;
+    // From before the order to save. The workers do not act on a change that the health process finds later.
+    uint64_t defaults_digest_ = 0;
     uint32_t ended_ = 0;   // sessions, by force
     std::string obstacle_; // the last one that was reported
 };

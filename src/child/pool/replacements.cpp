@@ -145,7 +145,7 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
             continue;
         }
         for (ServerConnection *server : slots_) {
-            if (server->opened_ms() > renewal.time_us / 1000) {
+            if (server->opened_ms() > renewal.time_us / 1000 && !server->is_inherited()) {
                 continue;
             }
             if (renewal.why == Renewal::database) {

@@ -148,6 +148,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const CancelKey &cancel_key() const { return cancel_key_; }
     bool is_behind_proxy() const { return server_pid_ != cancel_key_.pid; }
     int64_t opened_ms() const { return opened_ms_; }
+    bool is_inherited() const { return is_inherited_; } // from before an upgrade, and so older than opened_ms() says
     int64_t logged_in_ms() const { return logged_in_ms_; }
     int64_t idle_since_ms() const { return idle_since_ms_; }
     // True if the connection must be closed instead of reused.
@@ -499,6 +500,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     Termination termination_ = Termination::none;
     uint8_t age_share_;
     uint32_t cancels_in_flight_ = 0;
+    bool is_inherited_ = false;
     int64_t opened_ms_;
     int64_t logged_in_ms_ = 0;
     int64_t idle_since_ms_ = 0;

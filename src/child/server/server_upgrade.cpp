@@ -9,6 +9,7 @@ namespace pgbalancer {
 void ServerConnection::adopt(UniqueFd socket) {
     fd_ = std::move(socket);
     state_ = State::idle;
+    is_inherited_ = true;
     idle_since_ms_ = logged_in_ms_ = worker_.turn_ms();
     settings_.log_in(worker_.no_settings());
     inspection_.login_probed = true;

@@ -80,7 +80,7 @@ void WorkerProcess::start() {
     pools().apply_configuration();
     configure_io_uring();
     apply_tcp_timeouts();
-    renewals_ = shared().renewals();
+    renewals_ = context().gate >= 0 ? 0 : shared().renewals(); // every renewal applies to inherited connections
     handover_.start();
     acceptor_.start();
     if (context().gate >= 0) {

@@ -5,8 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
+from support import processes
 from support.inspection import await_defaults_watch
-from support.upgrades import upgrade
+from support.upgrades import start_upgrade, upgrade
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -68,12 +69,28 @@ def test_a_pinned_connection_is_lent_again_after_its_pin(site, cluster):
     assert other.execute("SELECT pg_backend_pid()").fetchone() == pinned.execute("SELECT pg_backend_pid()").fetchone()
 
 
-def test_a_right_that_is_revoked_just_before_the_upgrade_does_not_stay_on_a_kept_connection(site, cluster):
+def upgrade_with_a_late_worker(balancer, primary) -> None:
+    """The next health process reads the roles before the next worker restores its sessions."""
+    watches = "SELECT pid FROM pg_stat_activity WHERE application_name ~ 'pgbalancer defaults' AND query LIKE 'EXECUTE%%'"
+    former, former_watches = balancer.worker_pids(), set(primary.query(watches))
+
+    def next_worker():
+        new = set(processes.children(balancer.pid)).difference(former)
+        return next((pid for pid in new if "worker" in processes.command_line(pid)), None)
+
+    with start_upgrade(balancer) as command:
+        with processes.stopped(await_condition(next_worker, interval=0)):
+            await_condition(lambda: set(primary.query(watches)) - former_watches)
+        assert command.wait() == 0
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_right_that_is_revoked_just_before_the_upgrade_does_not_stay_on_a_kept_connection(site, cluster, is_late):
     cluster.primary.query("GRANT app TO staying; ALTER ROLE staying SET role = app")
-    balancer, connect = site()
+    balancer, connect = site(num_init_children=1)
     assert connect("old").execute("SELECT current_user").fetchone() == ("app",)
     cluster.primary.query("ALTER ROLE staying NOLOGIN; REVOKE app FROM staying")
-    upgrade(balancer)
+    upgrade_with_a_late_worker(balancer, cluster.primary) if is_late else upgrade(balancer)
     await_condition(lambda: not cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE usename = 'staying'"), what="all are closed")
 
 
