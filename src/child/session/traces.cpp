@@ -394,9 +394,12 @@ void note_new_code(Session &session) {
     if (session.server()->transaction_status() == 'I') { // a later statement can run code that an earlier one has named
         lease.seen_definitions = session.database().seen_definitions();
     }
+    const StatementRef &last = session.last_statement();
+    if (last && last->what().kind == StatementKind::set && lease.traces.ran_only(last->what())) {
+        return; // SET runs no user's code
+    }
     PendingWork &pending = lease.make_pending();
     lease.traces.add(kOpaque);
-    const StatementRef &last = session.last_statement();
     if (last && (last->what().effects & kDdl) == 0) {
         pending.opaque_names.add_statement(last->what(), {});
         if (last->what().writes_relations && !last->is_known(facts)) {

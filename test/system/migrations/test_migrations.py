@@ -327,6 +327,23 @@ def test_a_transaction_that_overlaps_a_migration_keeps_its_setting(make_balancer
 
 
 @pytest.mark.pooler_only
+def test_a_set_that_overlaps_a_migration_is_not_probed(make_balancer, cluster, dbname, raw):
+    """It would also pin the session, to a connection that was chosen before the new setting was known."""
+    cluster.primary.query(VISITS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=3)
+    migration, client = raw(balancer), raw(balancer)
+    migration.rows("TABLE visits")  # its probe waits for the catalog
+    with cluster.primary.connect(dbname=dbname) as holder, holder.transaction():
+        holder.execute("LOCK pg_ts_config")
+        client.send(fe.query("SET default_text_search_config = danish"))
+        await_condition(lambda: cluster.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the SET waits")
+        migration.rows(TRIGGER.format("sets"))
+        before = migration.rows("SHOW POOL_PROBES")
+    assert not errors(client.receive_ready())
+    assert migration.rows("SHOW POOL_PROBES") == before
+
+
+@pytest.mark.pooler_only
 def test_a_setting_stays_with_its_writer_while_the_request_that_made_its_trigger_goes_on(make_balancer, cluster, dbname, raw):
     """The server keeps the tag of a COMMIT to itself until the request has ended."""
     cluster.primary.query(VISITS, dbname=dbname, user="app")
