@@ -63,6 +63,8 @@ def test_commits_on_the_old_primary_after_the_failover_are_overwritten_only_on_r
 def crash_during_a_commit(moving, balancer):
     """The primary dies with the row -1, which no standby has received, and of which no client was told."""
     old = moving.primary
+    # Until pgbalancer has read the defaults of synchronous_commit, it counts every commit as acknowledged.
+    await_condition(lambda: "'asynchronous_default'" in old.log_text(), 30, "the defaults are read")
     await_holder(balancer)
     await_condition(lambda: forecast(balancer)["ready"], 30, "a failover is possible")
     await_writes(balancer)
@@ -79,6 +81,7 @@ def crash_during_a_commit(moving, balancer):
 
 
 def lossless(moving) -> dict:
+    moving.primary.query("ALTER ROLE postgres SET log_min_duration_statement = 0")  # for crash_during_a_commit()
     turned_on = dict.fromkeys(("synchronous_mode", "auto_recovery", "auto_recovery_lossless"), "on")
     return turned_on | {"recovery_command": RECOVER} | data_directories(moving)
 
