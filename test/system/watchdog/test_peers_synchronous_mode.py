@@ -61,6 +61,7 @@ def test_a_new_leader_knows_that_the_primary_has_committed_alone(moving, peers):
     await_holder(peers.running()[0])
     leader.start()
     peers.await_votes()
+    await_writes(leader)  # a change waits only for the members that may write
     ctl(peers.running()[0], "set", "synchronous_mode=off")
     await_condition(lambda: listed(moving.primary) == "")
 
