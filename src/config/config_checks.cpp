@@ -7,6 +7,7 @@
 #include "common/unique_fd.h"
 #include "config.h"
 #include "config/discovery.h"
+#include "config/other_site.h"
 #include "config/parameter_types.h"
 #include "config/parameters.h"
 #include "config/value_text.h"
@@ -200,6 +201,14 @@ void check_discovery(const ConfigCheck &check) {
         }
     } else if (const auto urls = discovery_urls(check.config.backend_discovery); uses_discovery(check) && !urls) {
         check.error("backend_discovery", "backend_discovery: {}", urls.error().message);
+    }
+}
+
+void check_standby_cluster(const ConfigCheck &check) {
+    if (const auto servers = parse_site_servers(check.config.standby_cluster); !servers) {
+        check.error("standby_cluster", "standby_cluster: {}", servers.error().message);
+    } else if (is_standby_cluster(check.config) && uses_discovery(check)) {
+        check.error("standby_cluster", "standby_cluster cannot be used with backend_discovery");
     }
 }
 
@@ -701,6 +710,7 @@ void check_consistency(const ConfigCheck &check) {
     check_backends(check);
     check_entries(check);
     check_discovery(check);
+    check_standby_cluster(check);
     check_synchronous_mode(check);
     check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);
     check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);

@@ -906,6 +906,16 @@ constexpr Parameter kTable[] = {
      "Keeps WAL for each node in a replication slot, which follows promotions.",
      "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "
      "The parameter has no effect with backend_discovery."},
+    {"standby_cluster", failover, TextType{&Config::standby_cluster, TextKind::items}, kGuardedReload,
+     "The servers of another site, whose primary this cluster follows as a standby cluster.",
+     "Write HOST or HOST:PORT for each server, separated by commas. A standby cluster takes no writes. "
+     "'bctl site follow' and 'bctl site take-over' change this parameter."},
+    {"standby_cluster_slot", failover, TextType{&Config::standby_cluster_slot, TextKind::plain}, kReload,
+     "The replication slot at the other site through which the standby leader streams.",
+     "If empty, the standby leader uses no slot."},
+    {"standby_cluster_max_lag", failover, seconds(&Config::standby_cluster_max_lag, 0ms, kLongest), kReload,
+     "A node of a standby cluster serves no reads while it lags behind the other site by more than this time.",
+     "0 means no limit."},
     {"failover_command", failover, TextType{&Config::failover_command, TextKind::command}, kGuardedReload,
      "Command that promotes a standby in a failover or a switchover.",
      "If empty, pgbalancer promotes through SQL. %m %H %r %R are the standby's node number, host, port and data directory. %d %h %p %D "
