@@ -52,8 +52,9 @@ struct StatementTally {
 
 // One statement of one database, user and application.
 struct StatementReport {
-    static constexpr uint64_t kOthers = 0;             // the key of the sum of all statements that had to make room
-    static constexpr uint64_t kDatabases = UINT64_MAX; // the key of a report whose tallies describe databases
+    static constexpr uint64_t kOthers = 0; // the key of the sum of all statements that had to make room
+    // The key of an extra report that is about no statement. Each of its tallies is advice about one database.
+    static constexpr uint64_t kDatabases = UINT64_MAX;
 
     uint64_t key = kOthers; // the same in all workers
     std::string database = {}, user = {}, application = {};

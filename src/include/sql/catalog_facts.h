@@ -142,12 +142,13 @@ struct CatalogSnapshot {
     Index operators;
     Index types;
     Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
-    // For a relation whose writes reach triggers or cascading foreign keys: from its index for writing, to the first of
-    // four indexes that have only what each of kRowWrites does.
+    // A trigger or a cascading foreign key counts only for the writes that fire it. So a relation that has one gets
+    // four more entries in `uses`, in the order of kRowWrites. Maps the relation's index for writing to the first one.
     std::unordered_map<uint32_t, uint32_t> row_writes;
-    // From the same index, to the Classification::updated_columns that make an UPDATE a kUpdatesKey.
+    // Maps a relation's index for writing to the columns that a cascading foreign key refers to.
     std::unordered_map<uint32_t, std::vector<uint32_t>> key_columns;
-    // Visits the indexes that have what the text's write does. `may_be_renamed` is about the columns.
+    // Calls `visit` with each index in `uses` that applies to the statement's write. If columns `may_be_renamed` by DDL
+    // after the snapshot, every UPDATE counts as an update of the key.
     void for_each_row_write(const Classification &what, uint32_t writing, bool may_be_renamed,
                             const std::function<void(uint32_t)> &visit) const;
     // Functions that can be called like columns (row.name), keyed by attribute_hash().
@@ -221,7 +222,7 @@ std::string_view catalog_digest_query();
 std::array<std::string_view, 2> catalog_digest_batch();
 // The part of a digest that covers functions, triggers, views, rules, policies, partitions and cascading foreign keys.
 inline std::string_view code_in_digest(std::string_view digest) { return digest.substr(0, digest.find(';')); }
-// The digest query, and SELECTs whose rows fit CatalogRow.
+// The query that reads a whole snapshot. It returns the digest's row, and then one CatalogRow for each fact.
 std::string_view catalog_query();
 // A SELECT for the stored code that the schema changes in `ddl` may run, and that forbids an attempt
 // (child/schema_change/schema_change.h). Each row has a `reason`. Needs jit = off, and pg_catalog first in search_path.
