@@ -1,6 +1,7 @@
 #include "shm/node_report.h"
 
 #include "common/clock.h"
+#include "shm/names.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -71,6 +72,16 @@ void set_lag(const SharedState &shared, int primary, NodeReport &node) {
     }
 }
 
+void set_site_lag(NodeReport &node) {
+    const NodePosition &position = node.position;
+    if (position.site_lag_bytes >= 0) {
+        node.site_lag_bytes = position.site_lag_bytes;
+    }
+    if (position.site_fresh_until_us != 0) {
+        node.site_lag_us = position.site_caught_up ? 0 : monotonic_now_us() - position.site_fresh_until_us;
+    }
+}
+
 NodeReport report_of_node(const SharedState &shared, int index, int primary) {
     NodeReport node;
     node.index = index;
@@ -85,6 +96,7 @@ NodeReport report_of_node(const SharedState &shared, int index, int primary) {
     node.detaches = shared.detaches(index);
     node.attaches = shared.attaches(index);
     set_lag(shared, primary, node);
+    set_site_lag(node);
     return node;
 }
 
@@ -117,6 +129,10 @@ std::string NodeReport::servers_remark() const {
     return position.servers.has_several()
                ? fmt::format("{} standbys answer at this address, and the highest lag counts", position.servers.size())
                : std::string();
+}
+
+std::string_view role_name(const NodeSnapshot &node) {
+    return node.standby_leader && node.role == NodeRole::primary ? "standby_leader" : name_of(node.role);
 }
 
 NodeReport read_node_report(const SharedState &shared, int index) {

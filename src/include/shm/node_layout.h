@@ -78,7 +78,9 @@ struct NodeSnapshot {
     uint16_t port = 0;
     NodeStatus status = NodeStatus::connecting;
     NodeRole role = NodeRole::unknown;
-    uint64_t epoch = 0; // number of the change that last touched status or role; 0 = none since the start
+    // In a standby cluster, this standby has the primary's place: its `role` is primary, and it can be primary_node().
+    bool standby_leader = false;
+    uint64_t epoch = 0; // number of the change that last touched status, role or standby_leader; 0 = none so far
     double weight = 0;
     int64_t last_status_change_us = 0;
     FixedText<256> hostname; // host name, address or socket directory
@@ -107,6 +109,7 @@ struct NodeSnapshot {
     // Whether statements may be routed to the node, which requires a known role. If not, last_error says why, unless an
     // operator has taken the node out.
     bool is_used() const { return status == NodeStatus::up && role != NodeRole::unknown; }
+    bool is_in_recovery() const { return role == NodeRole::standby || standby_leader; }
 };
 
 enum class CheckOutcome : uint8_t {
@@ -213,6 +216,35 @@ struct PrimaryPosition {
     int64_t answered_monotonic_us = 0;
 };
 
+// The primary of the site that a standby cluster follows, as the health process has seen it.
+struct OtherSiteState {
+    enum class Contact : uint8_t {
+        unknown,  // no attempt has ended yet, or this is no standby cluster
+        answers,  // the primary has answered pgbalancer's last query
+        streams,  // pgbalancer cannot ask the primary, but the standby leader receives from it
+        standbys, // some server answers, but none as a primary
+        silent,   // no server answers
+    };
+    Contact contact = Contact::unknown;
+    // These describe the server that was last seen as the primary. They stay when it is lost. 0 = not known.
+    uint16_t port = 0;
+    uint32_t timeline = 0;
+    uint64_t system_identifier = 0;
+    uint64_t lsn = 0; // the end of its flushed WAL
+    int64_t answered_monotonic_us = 0;
+    FixedText<256> host;
+    FixedText<256> error; // why pgbalancer cannot ask the primary; empty if it can
+
+    bool has_primary() const { return contact == Contact::answers || contact == Contact::streams; }
+};
+
+// The server from which a standby streams, as its primary_conninfo names it. Only members of pg_monitor see it.
+struct WalSource {
+    FixedText<256> host; // empty = the standby does not stream, or does not show from where
+    uint16_t port = 0;
+    bool operator==(const WalSource &) const = default;
+};
+
 // What the health process has observed at a node. It is only evidence: the supervisor decides (NodeSnapshot).
 struct NodeObservation {
     CheckOutcome outcome = CheckOutcome::none; // after retries
@@ -243,6 +275,7 @@ struct NodeObservation {
     bool is_full = false;        // the server refused the last login because it has too many connections
     bool shut_down = false;      // the server was seen to shut down cleanly, and has not answered since
     StandbyHistory history;
+    WalSource source;
     // Start of the first check in the current series of failed checks; 0 = the last check did not fail.
     int64_t silent_since_monotonic_us = 0;
     uint32_t consecutive_failures = 0;
@@ -328,6 +361,11 @@ struct NodePosition {
     int64_t confirmed_until_us = 0;
     // At its last answer, the standby had lacked flushed WAL for at least this long. -1 = it cannot confirm a read.
     int64_t proven_lag_us = -1;
+    // In a standby cluster, the node has replayed all that the other site's primary had flushed by this monotonic time.
+    // The time may lie before the machine's start, and so be negative. Valid in any epoch. 0 = not known.
+    int64_t site_fresh_until_us = 0;
+    int64_t site_lag_bytes = -1; // behind OtherSiteState::lsn; -1 = not known
+    bool site_caught_up = false; // the other site's primary answers, and the node has all that it has shown
 
     bool operator==(const NodePosition &) const = default;
 };

@@ -8,6 +8,7 @@
 #include "shm/shared_state.h"
 
 #include <array>
+#include <chrono>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -54,7 +55,7 @@ struct NodeReport {
     NodePosition position;
     NodeDetails details;
     NodeLogins logins;
-    bool is_primary = false;
+    bool is_primary = false; // the node has the primary's place; see is_standby_leader()
     uint64_t detaches = 0;
     uint64_t attaches = 0;
 
@@ -63,11 +64,22 @@ struct NodeReport {
     std::optional<int64_t> lag_us;
     std::optional<int64_t> staleness_us; // an upper bound for how far the node's data is out of date
 
+    // In a standby cluster, the lag behind the other site's primary; the fields above then refer to the standby leader.
+    // While that primary does not answer, the time grows and the bytes count only what it had shown.
+    std::optional<uint64_t> site_lag_bytes;
+    std::optional<int64_t> site_lag_us;
+
     // Only read_node_reports() fills these two, because they are summed over all workers.
     NodeTotals totals;
     ConnectionCounts connections;
 
     bool is_up() const { return snapshot.status == NodeStatus::up; }
+    bool is_standby_leader() const { return is_primary && snapshot.standby_leader; }
+    bool takes_writes() const { return is_primary && !snapshot.standby_leader; }
+    // Whether the node serves no reads because it lags by more than standby_cluster_max_lag, or by an unknown time.
+    bool exceeds_site_lag(std::chrono::milliseconds limit) const {
+        return limit.count() != 0 && (!site_lag_us || std::chrono::microseconds(*site_lag_us) > limit);
+    }
     // Whether the server responded to the last health check, even if pgbalancer does not use the node.
     bool responds() const { return seen.outcome == CheckOutcome::answered || seen.outcome == CheckOutcome::alive; }
     FunctionSet refused_functions() const { return seen.refused | position.refused; }
@@ -75,6 +87,9 @@ struct NodeReport {
     std::string servers_remark() const;
     bool is_confirmed_standby() const { return snapshot.role == NodeRole::standby && !snapshot.unconfirmed; }
 };
+
+// The role for people and programs: "primary", "standby_leader", "standby" or "unknown".
+std::string_view role_name(const NodeSnapshot &node);
 
 // Reports the node at that index, without `totals` and `connections`.
 NodeReport read_node_report(const SharedState &shared, int index);

@@ -60,10 +60,15 @@ class SharedState {
 
     // -- Nodes. A process that caches the snapshots reads them again when this generation changes.
     uint64_t nodes_generation() const { return segment().nodes_generation.load(std::memory_order_acquire); }
-    // Index of the node that accepts writes; -1 = none.
+    // Index of the node that accepts writes, or of the standby leader in a standby cluster; -1 = none.
     int primary_node() const { return segment().primary_node.load(std::memory_order_acquire); }
     [[nodiscard]] bool read_node(int index, NodeSnapshot &snapshot) const {
         return index >= 0 && node(index).snapshot.read(snapshot);
+    }
+    // Whether primary_node() is a standby leader.
+    bool has_standby_leader() const {
+        NodeSnapshot leader;
+        return read_node(primary_node(), leader) && leader.standby_leader;
     }
     // How often an operator has detached the node, and attached it again.
     uint64_t detaches(int index) const { return node(index).detaches.load(std::memory_order_relaxed); }
@@ -100,6 +105,8 @@ class SharedState {
     void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
     void publish_timelines(const TimelineHistory &history) { segment().timelines.write(history); }
+    OtherSiteState other_site_state() const;
+    void publish_other_site_state(const OtherSiteState &state);
 
     // -- Replication positions. A process that caches them reads them again when this generation changes.
     uint64_t positions_generation() const { return segment().positions_generation.load(std::memory_order_acquire); }
