@@ -82,6 +82,7 @@ constexpr std::pair<std::string_view, Field> kFields[] = {
     {"pgbalancer.report_route", &ClientOptions::report_route},
     {"pgbalancer.report_ticket", &ClientOptions::report_ticket},
     {"pgbalancer.cancel_abandoned", &ClientOptions::cancel_abandoned},
+    {"pgbalancer.spread_reads", &ClientOptions::spread_reads},
     {"pgbalancer.max_row_size", &ClientOptions::max_row_bytes},
     {"pgbalancer.max_wait", &ClientOptions::max_wait_ms},
     {"pgbalancer.read_your_writes", &ClientOptions::strictness},
@@ -172,6 +173,7 @@ void ClientOptions::carry(StateArchive &archive) {
     archive.field(5, max_row_bytes);
     archive.field(6, max_wait_ms);
     archive.record(7, [&] { ticket.carry(archive); });
+    archive.field(8, spread_reads);
 }
 
 void PoolerSettings::carry(StateArchive &archive) {

@@ -56,6 +56,7 @@ struct ClientOptions {
     bool report_route = false;           // pgbalancer.report_route: report where each statement runs
     bool report_ticket = false;          // pgbalancer.report_ticket: report the ticket of each commit
     bool cancel_abandoned = false;       // pgbalancer.cancel_abandoned: if the client leaves, cancel even a write
+    bool spread_reads = false;           // pgbalancer.spread_reads: choose among the standbys for each read
     Strictness strictness{};             // pgbalancer.read_your_writes
     uint32_t max_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: a larger row ends the session
     uint32_t max_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: this session's limit on waiting for a connection

@@ -56,10 +56,12 @@ RouteSession &update_route_state(Session &session) {
         }
     }
     memory.visible_lsn = 0;
+    memory.spreads_reads = false;
     if (const PoolerOptions::State *options = session.options.state()) {
         memory.visible_lsn =
             std::max(session.worker.required_lsn(options->settings.now().ticket), options->settings.awaited_lsn());
         memory.strict |= options->settings.now().strictness == Strictness::strict;
+        memory.spreads_reads = options->settings.now().spread_reads;
     }
     TransactionIsolation level = session.settings.now()->default_isolation();
     if (level == TransactionIsolation::unspecified) {

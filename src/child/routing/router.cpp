@@ -196,7 +196,8 @@ int Choice::choose(RouteReason &reason) const {
     const RedirectTarget &redirect = session_.redirect;
     const Candidates all{};
     if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(widened(redirect.node_id)) < 0)) {
-        return pick(all, low_bits());
+        const int standby = session_.spreads_reads ? pick({.primary = false}, low_bits()) : -1;
+        return standby >= 0 ? standby : pick(all, low_bits());
     }
     const auto threshold = static_cast<double>(redirect.ratio) * kRandomRange;
     if (static_cast<double>(random_ >> 32) < threshold) {
@@ -238,7 +239,7 @@ Route Choice::resolve(int chosen, RouteReason reason) const {
     if (!lags(chosen)) {
         return {.node = chosen, .reason = reason};
     }
-    if (!how_.prefer_lower_lag) {
+    if (!how_.prefer_lower_lag && !session_.spreads_reads) {
         return to_primary(RouteReason::lagging);
     }
     int least = -1;
@@ -253,7 +254,8 @@ Route Choice::resolve(int chosen, RouteReason reason) const {
 }
 
 Route Choice::make() {
-    const bool keeps = !how_.per_statement || session_.announced != DeferredKind::no_transaction;
+    const bool keeps =
+        !(how_.per_statement || session_.spreads_reads) || session_.announced != DeferredKind::no_transaction;
     RouteReason reason = RouteReason::balanced;
     int chosen = session_.chosen;
     if (!keeps || chosen < 0 || session_.chosen_version != nodes_.version()) {
@@ -403,7 +405,7 @@ void note_route(RouteSession &session, const Route &route, const Topology &nodes
 }
 
 void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
-    if (how.per_statement) {
+    if (how.per_statement || session.spreads_reads) {
         session.chosen = -1;
     }
 }

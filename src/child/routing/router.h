@@ -124,6 +124,7 @@ struct RouteSession {
     bool stale = false;                // read_your_writes is off for the session's database or user
     StandbyWait standby_wait : 2 = StandbyWait::none;
     bool reads_nothing : 1 = false; // the next request of a standby session needs no earlier commit
+    bool spreads_reads : 1 = false; // pgbalancer.spread_reads
 };
 
 // Random numbers for decide_route(): fast, but not cryptographically secure.

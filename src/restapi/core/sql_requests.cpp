@@ -38,7 +38,7 @@ std::string own_address(const Config &config) {
 // Returns the startup options (see ClientOptions). The wait for a server connection times out before the statement
 // does, so the error shows which of the two took too long.
 std::string options_for(const Config &config) {
-    return fmt::format("-c pgbalancer.report_route=on -c pgbalancer.cancel_abandoned=on "
+    return fmt::format("-c pgbalancer.report_route=on -c pgbalancer.cancel_abandoned=on -c pgbalancer.spread_reads=on "
                        "-c pgbalancer.max_row_size={} -c pgbalancer.max_wait={}",
                        std::clamp<uint64_t>(config.rest_api_sql_max_size, 1, INT32_MAX),
                        config.rest_api_sql_timeout.count() * 3 / 4);
