@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/text.h"
 #include "failover/forecast.h"
+#include "ipc/operation_hints.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/http_message.h"
@@ -248,6 +249,56 @@ Reply post_watchdog_remove(ApiServer &api, ApiCall &call) {
 }
 
 } // namespace
+
+Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request, std::string message, int text) {
+    const std::chrono::seconds wait(parse_number<int>(call.request.parameter("wait").value_or("0")).value_or(-1));
+    if (wait.count() < 0 || wait.count() > kMaxWaitSeconds) {
+        return error_response(400, "invalid_parameter",
+                              fmt::format("wait must be a number of seconds from 0 to {}", kMaxWaitSeconds));
+    }
+    const auto describe = [&shared = api.shared(), message = std::move(message)](const Operation &operation) {
+        Json body = Json::object({{"status", "success"}, {"message", message}, {"operation_id", operation.id}});
+        if (operation.kind == OperationKind::recovery || operation.kind == OperationKind::restart) {
+            body.set("node_id", id_of_node(shared, operation.node));
+        } else {
+            body.set("old_primary", node_id_json(shared, operation.old_primary))
+                .set("new_primary", node_id_json(shared, operation.node));
+        }
+        return body;
+    };
+    const auto outcome = [&shared = api.shared(), describe](const Operation &operation) {
+        if (operation.state == OperationState::failed) {
+            Json error = error_json(503, "operation_failed", operation.message.view());
+            return json_response(error.set("operation_id", operation.id), 503);
+        }
+        return json_response(describe(operation)
+                                 .set("message", operation.message.view())
+                                 .set("operation", operation_json(shared, operation)));
+    };
+    return api.requests().send(
+        call, request,
+        [&api, wait, describe, outcome](ApiCall &waiting, const AnswerBody &answer) -> Reply {
+            if (answer.schedule != 0) {
+                return json_response(Json::object(
+                    {{"status", "scheduled"}, {"message", message_of(answer)}, {"schedule_id", answer.schedule}}));
+            }
+            if (answer.code == AnswerCode::done) { // the request needs no operation
+                return done_reply(waiting, answer);
+            }
+            if (wait.count() > 0) {
+                return api.requests().wait_for_operation(waiting, answer.operation, wait, outcome);
+            }
+            Operation operation;
+            operation.id = answer.operation;
+            (void)api.shared().read_operation(answer.operation, operation);
+            Json body = describe(operation);
+            if (const std::string_view warning = warning_in(answer); !warning.empty()) {
+                body.set("warning", warning);
+            }
+            return json_response(body);
+        },
+        text);
+}
 
 RouteTable failover_routes() {
     using enum HttpMethod;

@@ -27,6 +27,17 @@ Json node_schema();
 // Whether the caller would pass all checks of a route for operators, including that of the client certificate.
 bool is_operator(ApiServer &api, ApiCall call);
 
+// With ?keep_commits, a request that would give up commits is refused. Unlike a field of the body, an earlier release
+// ignores the parameter.
+inline bool keeps_commits(const HttpRequest &request) {
+    return request.parameter("keep_commits").value_or("false") != "false";
+}
+
+inline constexpr int kMaxWaitSeconds = 3600;
+// Starts or schedules an operation. Responds when it has begun or, with ?wait=SECONDS, when it has ended. `text` is a
+// sealed memfd, or -1. In failover_routes.cpp.
+Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request, std::string message, int text = -1);
+
 // The standard success response.
 inline HttpResponse success_response(std::string_view message) {
     return json_response(Json::object({{"status", "success"}, {"message", message}}));

@@ -4,7 +4,6 @@
 #include "failover/commit_holders.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
-#include "ipc/operation_hints.h"
 #include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
@@ -221,24 +220,8 @@ Reply get_node(ApiServer &api, ApiCall &call) {
 // These handlers ask the supervisor, and respond when the change is in force or, for a long operation, when it has
 // begun.
 
-using namespace std::chrono_literals;
-
 constexpr double kMaxNodeWeight = 1000000; // the same limit as for backend_weightN
 constexpr int kMaxDrainSeconds = 7 * 86400;
-constexpr int kMaxWaitSeconds = 3600;
-
-// Parses ?wait=SECONDS. Returns 0 if the parameter is absent, and nullopt if it is invalid.
-std::optional<std::chrono::seconds> wait_of(const HttpRequest &request) {
-    const auto seconds = parse_number<int>(request.parameter("wait").value_or("0"));
-    return seconds && *seconds >= 0 && *seconds <= kMaxWaitSeconds ? std::optional(std::chrono::seconds(*seconds))
-                                                                   : std::nullopt;
-}
-
-// With ?keep_commits, a request that would give up commits is refused. Unlike a field of the body, an earlier release
-// ignores the parameter.
-bool keeps_commits(const HttpRequest &request) {
-    return request.parameter("keep_commits").value_or("false") != "false";
-}
 
 // Builds the supervisor request for the node in the path; `read_fields` reads the body's fields. Or returns an error
 // response.
@@ -297,52 +280,6 @@ Reply change_node(ApiServer &api, ApiCall &call, const RequestBody &request) {
     return api.requests().send(call, request, [id](ApiCall &, const AnswerBody &answer) {
         return json_response(Json::object({{"status", "success"}, {"node_id", id}, {"message", message_of(answer)}}));
     });
-}
-
-// Starts or schedules an operation. Responds when it has begun or, with ?wait, when it has ended.
-Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request, std::string message) {
-    const auto wait = wait_of(call.request);
-    if (!wait) {
-        return error_response(400, "invalid_parameter",
-                              fmt::format("wait must be a number of seconds from 0 to {}", kMaxWaitSeconds));
-    }
-    const auto describe = [&shared = api.shared(), message = std::move(message)](const Operation &operation) {
-        Json body = Json::object({{"status", "success"}, {"message", message}, {"operation_id", operation.id}});
-        if (operation.kind == OperationKind::recovery || operation.kind == OperationKind::restart) {
-            body.set("node_id", id_of_node(shared, operation.node));
-        } else {
-            body.set("old_primary", node_id_json(shared, operation.old_primary))
-                .set("new_primary", node_id_json(shared, operation.node));
-        }
-        return body;
-    };
-    const auto outcome = [&shared = api.shared(), describe](const Operation &operation) {
-        if (operation.state == OperationState::failed) {
-            Json error = error_json(503, "operation_failed", operation.message.view());
-            return json_response(error.set("operation_id", operation.id), 503);
-        }
-        return json_response(describe(operation)
-                                 .set("message", operation.message.view())
-                                 .set("operation", operation_json(shared, operation)));
-    };
-    return api.requests().send(
-        call, request, [&api, wait, describe, outcome](ApiCall &waiting, const AnswerBody &answer) -> Reply {
-            if (answer.schedule != 0) {
-                return json_response(Json::object(
-                    {{"status", "scheduled"}, {"message", message_of(answer)}, {"schedule_id", answer.schedule}}));
-            }
-            if (*wait > 0s) {
-                return api.requests().wait_for_operation(waiting, answer.operation, *wait, outcome);
-            }
-            Operation operation;
-            operation.id = answer.operation;
-            (void)api.shared().read_operation(answer.operation, operation);
-            Json body = describe(operation);
-            if (const std::string_view warning = warning_in(answer); !warning.empty()) {
-                body.set("warning", warning);
-            }
-            return json_response(body);
-        });
 }
 
 Reply post_node_weight(ApiServer &api, ApiCall &call) {
