@@ -336,6 +336,8 @@ int run_operation(OperationContext &context, Surroundings &surroundings) {
     case OperationKind::switchover: return run_switchover(op);
     case OperationKind::recovery: return run_recovery(op);
     case OperationKind::restart: return run_restart(op);
+    case OperationKind::takeover:
+    case OperationKind::follow: break;
     }
     return op.reporter.fail("unknown kind of operation");
 }

@@ -4,6 +4,10 @@
 // commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
 // sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
 // primary if no standby has been promoted yet, else to the end.
+//
+// In a standby cluster, the standby leader stands for the primary, and the step `promoted` names a new standby leader.
+// Only a takeover asks for permission to promote there. The supervisor then holds the sessions, and resets
+// standby_cluster before it answers. `config` has the other site's servers in a takeover, and the new ones in `follow`.
 #pragma once
 
 #include "common/shell_command.h"
@@ -60,6 +64,8 @@ struct OperationContext {
     // The primary's machine is shutting down, and starts no service for a command. So the switchover stops the server
     // by SQL, and leaves its start as a standby to the next boot. Transactions get only a moment to end.
     bool hands_over = false;
+    // No person has asked for this `follow`. It stops no primary, and rewinds servers only if `given_up_us` is set.
+    bool is_automatic = false;
     std::string obstacle = {}; // if not empty, the operation fails at once with this message
 };
 

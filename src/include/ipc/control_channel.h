@@ -59,7 +59,7 @@ enum class ControlType : uint16_t {
     answer = 33,  // AnswerBody: sent when the request has taken effect, or its operation has started
     // process of an operation → supervisor
     operation_report = 40, // OperationReportBody
-    proceed = 41,          // no body, supervisor → operation: permits the promotion that the operation asked for
+    proceed = 41,          // no body, supervisor → operation: answers the steps `promoting` and `following`
     stop_operation = 42, // no body, supervisor → operation: an operator has canceled it; stop at the next safe point
     // worker → worker, through the receiver's inbox
     session = 48,         // the serialized state of a session, and the client's socket
@@ -229,6 +229,12 @@ enum class RequestKind : uint16_t {
     // (restapi/credential_file.h). The answer's message is empty, or says which pgbalancers lack the change.
     change_credential,
     share_credentials, // from a supervisor to the leader; see main/requests/shared_credentials.h
+    // Gives a standby cluster a primary. Uses force (the other site's primary may answer) and asks_first.
+    take_over,
+    // Makes this site a standby cluster. A sealed memfd holds the new value of standby_cluster. Uses force, terminate
+    // and
+    // asks_first.
+    follow_site,
 };
 constexpr bool is_about_upgrade(RequestKind kind) {
     return kind >= RequestKind::upgrade && kind <= RequestKind::show_upgrade;
@@ -259,7 +265,7 @@ struct RequestBody {
     uint64_t schedule = 0;
     bool wait_until_detached = false; // detach: answer only when the node is detached, however long that takes
     bool terminate = false;           // promote, restart: see OperationContext
-    bool asks_first = false;          // attach, promote, recover: answer `loses_commits` instead of giving up commits
+    bool asks_first = false;          // answer `loses_commits` instead of doing what may give up commits
 };
 
 enum class AnswerCode : uint16_t {
@@ -375,6 +381,7 @@ enum class OperationStep : uint16_t {
     release,   // ends the hold without changing the primary
     succeeded, // text = the outcome
     failed,    // text = the reason
+    following, // of `follow`: set standby_cluster. ControlType::proceed answers when that is stored and agreed
 };
 
 struct OperationReportBody {

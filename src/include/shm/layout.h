@@ -363,8 +363,10 @@ struct HoldOwner {
 
 // ---- Operations on the cluster ---------------------------------------------------------------------
 
-enum class OperationKind : uint8_t { failover, switchover, recovery, restart };
-inline constexpr size_t kOperationKinds = 4;
+// In a standby cluster, a failover or switchover replaces the standby leader. A takeover gives such a cluster a
+// primary, and `follow` makes a site a standby cluster.
+enum class OperationKind : uint8_t { failover, switchover, recovery, restart, takeover, follow };
+inline constexpr size_t kOperationKinds = 6;
 enum class OperationState : uint8_t { running, succeeded, failed };
 
 // The progress of a long-running operation on the cluster, which runs in a process of its own.
@@ -434,8 +436,10 @@ enum class EventType : uint8_t {
     clients_wait,     // clients are queued; the text is the cause
     problem,          // `why` has another cause; see is_problem()
     commits_given_up, // by an operator's command; the text says which server has them
+    takeover,         // takeover, follow: that operation has ended, successfully or not
+    follow,
 };
-inline constexpr EventType kLastEventType = EventType::commits_given_up;
+inline constexpr EventType kLastEventType = EventType::follow;
 
 template <class Node> struct BasicEvent {
     uint64_t number = 0; // 1, 2, 3, … in the order they happened
@@ -457,6 +461,8 @@ constexpr bool is_milestone(const Event &event) {
     case EventType::failover:
     case EventType::switchover:
     case EventType::commits_given_up:
+    case EventType::takeover:
+    case EventType::follow:
     case EventType::recovery: return true;
     case EventType::primary_changed: // may have happened outside pgbalancer
         return event.node >= 0 && event.old_primary >= 0 && event.node != event.old_primary;

@@ -87,6 +87,8 @@ constexpr std::string_view name_of(OperationKind kind) {
     case OperationKind::switchover: return "switchover";
     case OperationKind::recovery: return "recovery";
     case OperationKind::restart: return "restart";
+    case OperationKind::takeover: return "takeover";
+    case OperationKind::follow: return "follow";
     }
     return {};
 }
@@ -123,6 +125,8 @@ constexpr std::string_view name_of(EventType type) {
     case EventType::commits_given_up: return "commits_given_up";
     case EventType::clients_wait: return "clients_wait";
     case EventType::problem: return "problem";
+    case EventType::takeover: return "takeover";
+    case EventType::follow: return "follow";
     }
     return {};
 }

@@ -199,6 +199,10 @@ struct AcceptedHistory {
     Promotion promotion = {};
     std::array<GivenUpTail, 8> given_up{}; // newest first; an unused slot has timeline 0
     uint32_t generation = 0;               // grows when the record is replaced by one that does not continue it
+    // The cluster has been a standby cluster since it last had a primary. So its primary counts as never known.
+    bool is_standby_site = false;
+    uint64_t followed_site =
+        0; // identifies the servers at which the standby leader was pointed; 0 = it has no leader yet
     // Returns the node that takes over: its new timeline is accepted, even if it lacks `lsn`. The writer takes over
     // only if pgbalancer promotes it again.
     NodeNumber successor() const {

@@ -307,7 +307,7 @@ void map_fields(JsonFields &fields, SavedEvent &event) {
 
 void map_fields(JsonFields &fields, SavedOperation &operation) {
     fields.number("number", operation.id);
-    fields.choice("kind", operation.kind, OperationKind::restart);
+    fields.choice("kind", operation.kind, OperationKind::follow);
     fields.choice("state", operation.state, OperationState::failed);
     fields.number("percent", operation.percent);
     fields.node("node", operation.node);

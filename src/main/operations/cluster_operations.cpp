@@ -35,6 +35,8 @@ EventType event_of(OperationKind kind) {
     case OperationKind::switchover: return EventType::switchover;
     case OperationKind::recovery: return EventType::recovery;
     case OperationKind::restart: return EventType::restart;
+    case OperationKind::takeover: return EventType::takeover;
+    case OperationKind::follow: return EventType::follow;
     }
     return EventType::failover;
 }
@@ -343,7 +345,9 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
         return managed_elsewhere(config);
     }
     switch (kind) {
-    case OperationKind::failover: return {};
+    case OperationKind::failover:
+    case OperationKind::takeover: return {};
+    case OperationKind::follow:
     case OperationKind::switchover:
         return config.demote_command.empty() && !config.switchover_via_sql && !force
                    ? fmt::format("pgbalancer cannot stop the primary: set demote_command or switchover_via_sql{}",
@@ -626,6 +630,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
         answer_request();
         break;
+    case OperationStep::following: break;
     case OperationStep::promoted:
         on_promoted(report.node);
         take_step(report.step);

@@ -43,6 +43,8 @@ constexpr Name<RequestKind> kKinds[] = {
     {RequestKind::cancel_operation, "cancel_operation"},
     {RequestKind::hand_over, "hand_over"},
     {RequestKind::share_credentials, "share_credentials"},
+    {RequestKind::take_over, "take_over"},
+    {RequestKind::follow_site, "follow_site"},
 };
 
 constexpr Name<AnswerCode> kCodes[] = {
