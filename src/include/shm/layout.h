@@ -557,6 +557,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     alignas(kCacheLineBytes) std::atomic<uint64_t> positions_generation;
     DoubleSeqlockShm<PrimaryPosition> primary_position;
     SeqlockShm<TimelineHistory> timelines;
+    DoubleSeqlockShm<OtherSiteState> other_site; // written by the health process
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
     // Written by any worker, with sleep_after_idle: when a client last needed a server (monotonic).

@@ -46,6 +46,8 @@ enum class NodeFault : uint8_t {
     wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
     same_server,   // the host name leads to the primary, which another node stands for; this is not an error
     unproven,      // it runs as a primary, but may lack commits that another server has; an operator must decide
+    writable,       // it runs as a primary in a standby cluster
+    past_fork,      // a standby with WAL that the other site has given up in a failover; it needs recovery
 };
 
 // The functions and views that a server may refuse (pgclient/optional_functions.h).
@@ -201,8 +203,7 @@ struct AcceptedHistory {
     uint32_t generation = 0;               // grows when the record is replaced by one that does not continue it
     // The cluster has been a standby cluster since it last had a primary. So its primary counts as never known.
     bool is_standby_site = false;
-    uint64_t followed_site =
-        0; // identifies the servers at which the standby leader was pointed; 0 = it has no leader yet
+    uint64_t followed_site = 0; // see site_key() in failover/history.h; 0 = no standby leader was set up yet
     // Returns the node that takes over: its new timeline is accepted, even if it lacks `lsn`. The writer takes over
     // only if pgbalancer promotes it again.
     NodeNumber successor() const {
@@ -236,6 +237,7 @@ struct OtherSiteState {
     uint64_t system_identifier = 0;
     uint64_t lsn = 0; // the end of its flushed WAL
     int64_t answered_monotonic_us = 0;
+    Forks forks;
     FixedText<256> host;
     FixedText<256> error; // why pgbalancer cannot ask the primary; empty if it can
 

@@ -458,6 +458,11 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
                          "the server runs as a second primary, but writes go to node {}; this node needs recovery",
                          at(primary_).published.id);
     case NodeFault::unproven: return explain_unproven(index);
+    case NodeFault::writable:
+        return "the server runs as a primary, but this is a standby cluster; run \"bctl site follow\" to make it a "
+               "standby, or \"bctl site take-over\" to let this site take writes";
+    case NodeFault::past_fork:
+        return "the standby has WAL that the other site gave up in a failover; the node needs recovery";
     case NodeFault::unsteady:
         return fmt::format(
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
