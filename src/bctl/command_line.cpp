@@ -53,11 +53,14 @@ constexpr OptionHelp kCommandOptions[] = {
               "                         detach: end the node's transactions at once; required for the primary\n"
               "                         promote: accept that writes may be lost\n"
               "                         recover: rebuild the node even if it is in use\n"
-              "                         restart, upgrade: end transactions that take too long"},
+              "                         restart, upgrade: end transactions that take too long\n"
+              "                         site take-over: even if the other site's primary still answers\n"
+              "                         site follow: even if the other site fails the checks"},
     {"renew", "--renew            upgrade: keep the program, and apply the parameters that need a restart"},
     {"check", "--check            upgrade: only say what would happen"},
-    {"yes", "--yes              attach, promote, recover: do not ask before commits are given up"},
-    {"terminate", "--terminate        promote, restart: end the transactions that outlast switchover_drain_timeout"},
+    {"yes", "--yes              attach, promote, recover, site: do not ask before commits are given up"},
+    {"terminate",
+     "--terminate        promote, restart, follow: end transactions that outlast switchover_drain_timeout"},
     {"all", "--all              restart, instead of ID: restart the standbys one by one, then switch over"},
     {"seconds", "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
                 "                         restart: time limit for the server to come back (default: startup_grace)"},
@@ -68,9 +71,9 @@ constexpr OptionHelp kCommandOptions[] = {
     {"if-pending", "--if-pending       restart: only if a parameter change is waiting for a restart"},
     {"if-role", "--if-role=ROLE     restart: only if the node has this role (primary or standby)"},
     {"if-older-than", "--if-older-than=V  restart: only if the node's PostgreSQL is older than version V"},
-    {"wait",
-     "--wait=N           promote, recover, restart, drain: wait up to N seconds (default: 3600; 0: do not wait)\n"
-     "                         pause: fail if transactions still run after N seconds; the pause continues"},
+    {"wait", "--wait=N           promote, recover, restart, drain, site: wait up to N seconds\n"
+             "                         (default: 3600; 0: do not wait)\n"
+             "                         pause: fail if transactions still run after N seconds; the pause continues"},
     {"mode", "--mode=MODE        stop: smart, fast or immediate (default: smart)"},
     {"follow", "--follow           events: print new events until interrupted"},
     {"node", "--node=ID          reconnect: replace only the connections to this node\n"

@@ -113,8 +113,8 @@ ExitCode show_watchdog(Session &session, const CommandLine &) {
 
 // Shows only the events about a change of the primary, a recovery, a restart or a schedule.
 ExitCode show_failovers(Session &session, const CommandLine &) {
-    constexpr std::string_view kTypes[] = {"failover", "switchover",      "recovery",        "restart",
-                                           "schedule", "primary_changed", "commits_given_up"};
+    constexpr std::string_view kTypes[] = {"failover",        "switchover",       "recovery", "restart", "schedule",
+                                           "primary_changed", "commits_given_up", "takeover", "follow"};
     const auto history = session.api().get("failover/history");
     if (!history || !history->member("events").is_array()) {
         return session.fail(history ? unexpected_response("no events") : history.error());
@@ -287,6 +287,50 @@ ExitCode reconnect(Session &session, const CommandLine &line) {
         return session.fail(usage_failure("invalid node number: \"{}\"", line.arguments[0]));
     }
     return post_change(session, "pool/reconnect", without_nulls({{"node_id", node}}));
+}
+
+// --- A second site ---
+
+constexpr Field kSiteFields[] = {
+    {"Role of this site", "role"},         {"Leading node", "leader", Kind::number},
+    {"Other site", "other_site.servers"},  {"Contact", "other_site.state"},
+    {"Its primary", "other_site.primary"}, {"Lost for", "other_site.silent_seconds", Kind::seconds},
+    {"Error", "other_site.error"},
+};
+constexpr Field kSiteNodeFields[] = {
+    {"ID", "node_id", Kind::number},
+    {"ADDRESS", "address"},
+    {"ROLE", "role"},
+    {"STATUS", "status", Kind::state},
+    {"STREAMS FROM", "streams_from"},
+    {"BEHIND", "lag_bytes", Kind::bytes},
+    {"LAG", "lag_seconds", Kind::seconds},
+    {"READS", "serves_reads", Kind::yes_no},
+};
+
+ExitCode show_site(Session &session, const CommandLine &) {
+    const auto response = session.api().get("site");
+    const ExitCode shown = session.show_record(response, kSiteFields);
+    return shown == ExitCode::done ? append_rows(session, *response, "nodes", kSiteNodeFields) : shown;
+}
+
+// A repeated command may need no operation.
+ExitCode change_site(Session &session, const CommandLine &line, const char *path, Json body) {
+    const auto started = post_with_consent(session, line, path, body.set("force", line.force));
+    const bool is_done = started && started->member("operation_id").is_missing();
+    return is_done ? session.show_outcome(started) : follow_operation(session, line, started);
+}
+
+ExitCode take_over_site(Session &session, const CommandLine &line) {
+    return change_site(session, line, "site/take-over", Json::object());
+}
+
+ExitCode follow_other_site(Session &session, const CommandLine &line) {
+    if (!is_valid_utf8(line.arguments[0])) {
+        return session.fail(usage_failure("the names of the servers must be UTF-8"));
+    }
+    return change_site(session, line, "site/follow",
+                       Json::object({{"servers", line.arguments[0]}, {"terminate", line.terminate}}));
 }
 
 // --- Sessions ---
@@ -529,6 +573,7 @@ constexpr const char *kDiagnosis = "Health and diagnosis";
 constexpr const char *kClients = "Sessions and pools";
 constexpr const char *kNodes = "Nodes";
 constexpr const char *kFailover = "Failover and recovery";
+constexpr const char *kSecondSite = "A second site";
 constexpr const char *kWatchdog = "Watchdog";
 constexpr const char *kService = "Configuration and service";
 constexpr const char *kAccess = "Access to the REST API";
@@ -623,6 +668,13 @@ std::span<const Command> all_commands() {
          {kFailover, "3", kKeepsData}, send_delete("schedules/{}")},
         {"", "unschedule", "NUMBER", 1, 1, "", "same as schedules delete",
          {kFailover, "3", kKeepsData}, send_delete("schedules/{}"), RequestKind::unschedule},
+
+        {"site", "status", "", 0, 0, "", "show whether this site follows another, and its lag",
+         {kSecondSite, "", kOnlyReads}, show_site},
+        {"site", "follow", "HOST[:PORT],...", 1, 1, "force yes terminate wait", "make this site a standby cluster of those servers",
+         {kSecondSite, "db3,db4", "OVERWRITES DATA: this site stops taking writes. Commits that the other site lacks remain only in saved WAL."}, follow_other_site},
+        {"site", "take-over", "", 0, 0, "force yes wait", "make this standby cluster's leader the primary",
+         {kSecondSite, "", "CAN LOSE DATA: commits that this site has not received are given up. At a terminal, asks first."}, take_over_site},
 
         {"watchdog", "status", "", 0, 0, "", "show the watchdog's leader and quorum",
          {kWatchdog, "", kOnlyReads}, show_watchdog},

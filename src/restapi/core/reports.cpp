@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/text.h"
+#include "config/other_site.h"
 #include "restapi/http/http_message.h"
 #include "shm/names.h"
 
@@ -56,6 +57,10 @@ PoolReport read_pool(const SharedState &shared) {
         pool.longest_wait_us = since == 0 ? pool.longest_wait_us : std::max(pool.longest_wait_us, now - since);
     }
     return pool;
+}
+
+bool lags_behind_other_site(const Config &config, const NodeReport &node) {
+    return is_standby_cluster(config) && node.exceeds_site_lag(config.standby_cluster_max_lag);
 }
 
 std::optional<std::string> utc_text(int64_t wall_us, unsigned digits) {
@@ -125,10 +130,10 @@ Json node_id_json(const SharedState &shared, int index) {
 }
 
 Json event_json(const SharedState &shared, const Event &event) {
-    const bool ends_operation = event.type == EventType::failover || event.type == EventType::switchover ||
-                                event.type == EventType::recovery || event.type == EventType::restart;
-    const bool about_primary = event.type == EventType::failover || event.type == EventType::switchover ||
-                               event.type == EventType::primary_changed;
+    const bool moves_primary = event.type == EventType::failover || event.type == EventType::switchover ||
+                               event.type == EventType::takeover || event.type == EventType::follow;
+    const bool ends_operation = moves_primary || event.type == EventType::recovery || event.type == EventType::restart;
+    const bool about_primary = moves_primary || event.type == EventType::primary_changed;
     return Json::object({{"id", event.number},
                          {"timestamp", utc_text(event.time_us)},
                          {"type", name_of(event.type)},

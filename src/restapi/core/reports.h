@@ -41,6 +41,9 @@ struct PoolReport {
 };
 PoolReport read_pool(const SharedState &shared);
 
+// Whether the node is part of a standby cluster, and serves no reads because of standby_cluster_max_lag.
+bool lags_behind_other_site(const Config &config, const NodeReport &node);
+
 // Formats like utc_time(), but returns nullopt for time 0.
 std::optional<std::string> utc_text(int64_t wall_us, unsigned digits = 0);
 double rounded(double value, int digits);

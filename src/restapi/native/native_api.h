@@ -17,6 +17,7 @@ RouteTable session_routes();
 RouteTable statement_routes();
 RouteTable failover_routes();
 RouteTable event_routes(); // in failover_routes.cpp
+RouteTable site_routes();
 RouteTable why_routes();
 RouteTable auth_routes();
 RouteTable metrics_routes();
