@@ -21,8 +21,10 @@ Reply get_helios_health(ApiServer &, ApiCall &) { return json_response(Json::obj
 
 Reply get_helios_ready(ApiServer &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
-    const bool ready = !api.shared().is_leaving() &&
-                       std::ranges::any_of(nodes, [](const NodeReport &node) { return node.snapshot.is_used(); });
+    const auto serves = [&config = api.config()](const NodeReport &node) {
+        return node.snapshot.is_used() && !lags_behind_other_site(config, node);
+    };
+    const bool ready = !api.shared().is_leaving() && std::ranges::any_of(nodes, serves);
     const Json body = Json::object({{"ready", ready}, {"message", ready ? "Proxy is ready" : "Proxy is not ready"}});
     return json_response(body, ready ? 200 : 503);
 }
@@ -70,6 +72,8 @@ bool is_healthy(const NodeReport &node) {
 
 Json helios_node_json(const NodeReport &node) {
     const bool healthy = is_healthy(node);
+    const std::optional<uint64_t> lag_bytes =
+        node.site_lag_bytes || node.is_primary ? node.site_lag_bytes : node.lag_bytes;
     const std::string_view why =
         node.snapshot.last_error.view().empty() ? node.seen.last_error.view() : node.snapshot.last_error.view();
     return Json::object({{"address", address_of(node.snapshot)},
@@ -78,10 +82,10 @@ Json helios_node_json(const NodeReport &node) {
                          {"failure_count", node.seen.consecutive_failures},
                          {"last_error", healthy ? Json() : Json(why)},
                          {"latency_ms", healthy ? us_to_ms(node.seen.last_duration_us) : 0.0},
-                         {"replication_lag_bytes", node.is_primary ? Json() : Json(node.lag_bytes)},
+                         {"replication_lag_bytes", node.takes_writes() ? Json() : Json(lag_bytes)},
                          {"enabled", !is_taken_out(node.snapshot.status)},
                          {"status", name_of(node.snapshot.status)},
-                         {"role", name_of(node.snapshot.role)}});
+                         {"role", role_name(node.snapshot)}});
 }
 
 HttpResponse node_not_found(const ApiCall &call) { return call.error(404, "unknown_node", "Node not found"); }
@@ -176,7 +180,7 @@ Reply get_helios_config(ApiServer &api, ApiCall &) {
     Json nodes = Json::array();
     for (const NodeReport &node : read_node_reports(api.shared())) {
         nodes.add(Json::object({{"address", address_of(node.snapshot)},
-                                {"role", name_of(node.is_primary ? NodeRole::primary : NodeRole::standby)},
+                                {"role", name_of(node.takes_writes() ? NodeRole::primary : NodeRole::standby)},
                                 {"weight", number_json(node.snapshot.weight)},
                                 {"enabled", !is_taken_out(node.snapshot.status)}}));
     }

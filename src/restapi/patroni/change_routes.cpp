@@ -167,7 +167,7 @@ Reply delete_patroni_switchover(ApiServer &api, ApiCall &call) {
 // ---- Restart, reinitialize and reload ----
 
 std::optional<NodeRole> role_named(std::string_view name) {
-    if (name == "master" || name == "primary") {
+    if (name == "master" || name == "primary" || name == "standby_leader") {
         return NodeRole::primary;
     }
     return name == "replica" ? std::optional(NodeRole::standby) : std::nullopt;

@@ -55,6 +55,7 @@ ClusterMember member_at(const ApiServer &api, int index, const std::vector<std::
         member.tags = api.config().backends[slot].tags;
     }
     member.is_balanced = member.snapshot.weight > 0 && !member.tags.noloadbalance();
+    member.lags_site = lags_behind_other_site(api.config(), member);
     member.sync = member.is_leader ? SyncRole::none : sync_role(shared, member);
     find_lag(shared, member);
     return member;
@@ -159,8 +160,8 @@ bool has_lag_below(const std::optional<uint64_t> &lag, const HttpRequest &reques
 
 bool serves_reads(const ClusterMember &member, const HttpRequest &request) {
     const auto state = request.parameter("replication_state");
-    return member.is_replica() && member.is_balanced && has_lag_below(member.replay_lag, request) &&
-           (!state || *state == replication_state_of(member));
+    return member.is_replica() && member.is_balanced && !member.lags_site &&
+           has_lag_below(member.replay_lag, request) && (!state || *state == replication_state_of(member));
 }
 
 // Whether the member has every tag that the query names as tag_NAME=VALUE.
@@ -187,22 +188,22 @@ std::optional<MemberCheck> check_named(std::string_view path) {
 
 bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &request) {
     const auto reads = [&](SyncRole role) { return member.sync == role && serves_reads(member, request); };
-    const auto fits = [&] {
-        switch (check) {
-        case MemberCheck::replica: return serves_reads(member, request);
-        case MemberCheck::read_only: return member.is_leader || serves_reads(member, request);
-        case MemberCheck::synchronous: return reads(SyncRole::sync);
-        case MemberCheck::read_only_synchronous: return member.is_leader || reads(SyncRole::sync);
-        case MemberCheck::quorum: return reads(SyncRole::quorum);
-        case MemberCheck::read_only_quorum: return member.is_leader || reads(SyncRole::quorum);
-        case MemberCheck::asynchronous: return reads(SyncRole::none);
-        case MemberCheck::health: return member.snapshot.is_used();
-        default: return false;
-        }
-    };
-    // The primary and leader checks ignore tags.
-    return check == MemberCheck::primary || check == MemberCheck::leader ? member.is_leader
-                                                                         : fits() && has_tags(member, request);
+    const bool leader_reads = member.is_leader && !member.lags_site;
+    const auto if_tagged = [&](bool fits) { return fits && has_tags(member, request); };
+    switch (check) {
+    case MemberCheck::primary: return member.leads_writes();
+    case MemberCheck::leader: return member.is_leader;
+    case MemberCheck::standby_leader: return member.leads_standbys();
+    case MemberCheck::replica: return if_tagged(serves_reads(member, request));
+    case MemberCheck::read_only: return if_tagged(leader_reads || serves_reads(member, request));
+    case MemberCheck::synchronous: return if_tagged(reads(SyncRole::sync));
+    case MemberCheck::read_only_synchronous: return if_tagged(leader_reads || reads(SyncRole::sync));
+    case MemberCheck::quorum: return if_tagged(reads(SyncRole::quorum));
+    case MemberCheck::read_only_quorum: return if_tagged(leader_reads || reads(SyncRole::quorum));
+    case MemberCheck::asynchronous: return if_tagged(reads(SyncRole::none));
+    case MemberCheck::health: return if_tagged(member.snapshot.is_used());
+    }
+    return false;
 }
 
 bool is_ready(const ClusterMember &member, const HttpRequest &request) {
@@ -313,9 +314,10 @@ std::string iso_time(int64_t wall_us, char separator) {
 Json status_json(const ApiServer &api, const ClusterMember &member) {
     const SharedState &shared = api.shared();
     Json status = Json::object({{"state", state_of(api, member)},
-                                {"role", !member.is_running()  ? "uninitialized"
-                                         : member.is_standby() ? "replica"
-                                                               : "master"},
+                                {"role", !member.is_running()      ? "uninitialized"
+                                         : member.leads_standbys() ? "standby_leader"
+                                         : member.is_standby()     ? "replica"
+                                                                   : "master"},
                                 {"cluster_unlocked", shared.primary_node() < 0},
                                 {"dcs_last_seen", member.seen.last_check_us / 1000000},
                                 {"patroni", Json::object({{"version", kPatroniVersion},

@@ -25,17 +25,21 @@ enum class SyncRole : uint8_t { none, sync, quorum };
 struct ClusterMember : NodeReport {
     std::string name;
     NodeTags tags;
-    bool is_leader = false;   // the member is the primary and accepts writes
+    bool is_leader = false;   // the member is the primary and accepts writes, or leads a standby cluster
+    bool lags_site = false;   // the member lags behind the other site by more than standby_cluster_max_lag
     bool is_balanced = false; // the member may receive reads
     SyncRole sync = SyncRole::none;
     // Bytes behind the primary. Unlike lag_bytes, these use the primary's last known position while there is none.
     std::optional<uint64_t> replay_lag;
     std::optional<uint64_t> receive_lag;
 
+    bool leads_standbys() const { return is_leader && is_standby_leader(); }
+    bool leads_writes() const { return is_leader && !is_standby_leader(); }
     bool is_replica() const { return !is_leader && snapshot.is_used() && is_confirmed_standby(); }
     // Whether the server responds, even if pgbalancer does not use it.
     bool is_running() const;
-    bool is_standby() const { return is_running() && !is_leader && seen.in_recovery; }
+    // Includes a standby leader.
+    bool is_standby() const { return is_running() && !leads_writes() && seen.in_recovery; }
 };
 
 // Returns the members' names by index in the node table. A name is backend_application_nameN. Duplicates become
@@ -60,7 +64,7 @@ std::string_view replication_state_of(const ClusterMember &member);
 enum class MemberCheck : uint8_t {
     primary,
     leader,
-    standby_leader, // leader of a standby cluster; this check never passes
+    standby_leader, // leader of a standby cluster
     replica,
     read_only,
     synchronous,
@@ -95,7 +99,7 @@ inline constexpr std::pair<std::string_view, MemberCheck> kMemberChecks[] = {
 std::optional<MemberCheck> check_named(std::string_view path);
 
 // Also applies the query's conditions: tag_NAME, and for reads from a replica also lag and replication_state. A
-// condition that is invalid or cannot be verified fails the check. The primary and leader checks ignore the query.
+// condition that is invalid or cannot be verified fails the check. The checks for a leader ignore the query.
 bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &request);
 
 // The /readiness check: the member is the leader, or a usable replica within the `lag` parameter. The replay lag

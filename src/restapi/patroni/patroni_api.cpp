@@ -94,18 +94,18 @@ Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
         text.sample({{"scope", scope}, {"name", member.name}}, value);
     };
     const uint64_t lsn = running ? member.position.lsn : 0;
-    const double is_leader = member.is_leader ? 1 : 0;
+    const double takes_writes = member.leads_writes() ? 1 : 0;
     add("version", gauge, "Patroni version that this API is compatible with, without periods.",
         padded_version(kPatroniVersion));
     add("postgres_running", gauge, "1 if the server runs, else 0.", running);
     add("postmaster_start_time", gauge, "When the PostgreSQL server was started, in seconds since the epoch.",
         us_to_seconds(member.details.postmaster_start_us));
-    add("master", gauge, "1 if this node accepts writes, else 0.", is_leader);
-    add("primary", gauge, "1 if this node accepts writes, else 0.", is_leader);
+    add("master", gauge, "1 if this node accepts writes, else 0.", takes_writes);
+    add("primary", gauge, "1 if this node accepts writes, else 0.", takes_writes);
     add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
         standby || !running ? 0 : member.position.flushed_lsn);
-    add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", 0);
-    add("replica", gauge, "1 if this node is a standby, else 0.", standby);
+    add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", member.leads_standbys());
+    add("replica", gauge, "1 if this node is a standby, else 0.", standby && !member.is_leader);
     add("sync_standby", gauge, "1 if this node is a synchronous standby, else 0.",
         standby && member.sync == SyncRole::sync);
     add("quorum_standby", gauge, "1 if this node is one of a quorum of synchronous standbys, else 0.",
@@ -124,7 +124,7 @@ Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
     add("postgres_in_archive_recovery", gauge, "1 if the standby gets its WAL from an archive, else 0.",
         replication == "in archive recovery");
     add("postgres_server_version", gauge, "The server's version, as 150002 for 15.2.", member.seen.server_version);
-    add("cluster_unlocked", gauge, "1 if no node accepts writes, else 0.", shared.primary_node() < 0);
+    add("cluster_unlocked", gauge, "1 if the cluster has no leader, else 0.", shared.primary_node() < 0);
     add("failsafe_mode_is_active", gauge, "Always 0: pgbalancer has no failsafe mode.", 0);
     add("postgres_timeline", bare_counter, "The server's timeline, 0 if not known.", member.seen.timeline);
     add("dcs_last_seen", gauge, "When the server was last checked, in seconds since the epoch.",
@@ -138,7 +138,7 @@ Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
 
 std::string_view role_of(const ClusterMember &member) {
     if (member.is_leader) {
-        return "leader";
+        return member.leads_standbys() ? "standby_leader" : "leader";
     }
     switch (member.is_standby() ? member.sync : SyncRole::none) {
     case SyncRole::sync: return "sync_standby";
