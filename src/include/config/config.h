@@ -495,7 +495,8 @@ struct Config {
     SynchronousMode synchronous_mode = SynchronousMode::off;
     int synchronous_node_count = 1;
     bool use_slots = false;
-    std::string standby_cluster; // see config/other_site.h
+    std::string server_parameters; // see config/server_parameters.h
+    std::string standby_cluster;   // see config/other_site.h
     std::string standby_cluster_slot;
     std::chrono::milliseconds standby_cluster_max_lag{60000}; // 0 = no limit
     bool failover_require_writable = false;
