@@ -30,6 +30,7 @@ from support.peers import Peers
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.tempdirs import SessionDirectory
+from support.two_sites import TwoSites
 from support.waiting import PATIENCE, await_condition
 
 _database_number = itertools.count(1)
@@ -400,6 +401,13 @@ def guard(moving, session_directory):
     for balancer in made:
         balancer.stop()
         print(balancer.log_text()[-5000:])  # shown if the test has failed
+
+
+@pytest.fixture
+def sites(session_directory):
+    """Two sites of the test's own, whose pgbalancers it starts."""
+    with contextlib.closing(TwoSites(session_directory)) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
