@@ -235,6 +235,9 @@ enum class RequestKind : uint16_t {
     // and
     // asks_first.
     follow_site,
+    // These two concern PostgreSQL's parameters. Request and answer have a sealed memfd (failover/parameter_task.h).
+    change_parameters,
+    ask_servers, // lists the parameters, or reloads the server of `node`
 };
 constexpr bool is_about_upgrade(RequestKind kind) {
     return kind >= RequestKind::upgrade && kind <= RequestKind::show_upgrade;
