@@ -654,6 +654,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.address = shm_.may_have_address();
     heartbeat.unfit = shm_.is_unfit(now_us_);
     heartbeat.knows_synchronous_mode = true;
+    heartbeat.knows_standby_cluster = true;
     heartbeat.no_disk = save_retry_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
     heartbeat.leaving = leaving_ || (shm_.gives_up_vote && !heartbeat.leads);
     heartbeat.founder = join_.founder();

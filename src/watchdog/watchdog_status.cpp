@@ -117,6 +117,7 @@ void WatchdogCore::publish_status() {
                                                : published.state == PeerState::alive && peer.reported.address;
         published.no_disk = i == peers_.self() ? last_heartbeat_.no_disk : peer.reported.no_disk;
         published.knows_synchronous_mode = i == peers_.self() || peer.reported.knows_synchronous_mode;
+        published.knows_standby_cluster = i == peers_.self() || peer.reported.knows_standby_cluster;
         published.wd_port = peer.config.wd_port;
         published.pgbalancer_port = peer.config.pgbalancer_port;
         published.heard_us = i == peers_.self() ? now_us_ : peer.heard_us;

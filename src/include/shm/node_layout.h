@@ -46,8 +46,8 @@ enum class NodeFault : uint8_t {
     wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
     same_server,   // the host name leads to the primary, which another node stands for; this is not an error
     unproven,      // it runs as a primary, but may lack commits that another server has; an operator must decide
-    writable,       // it runs as a primary in a standby cluster
-    past_fork,      // a standby with WAL that the other site has given up in a failover; it needs recovery
+    writable,      // it runs as a primary in a standby cluster
+    past_fork,     // a standby with WAL that the other site has given up in a failover; it needs recovery
 };
 
 // The functions and views that a server may refuse (pgclient/optional_functions.h).

@@ -45,6 +45,7 @@ struct PeerView {
     bool address = false; // the peer has the virtual address
     bool no_disk = false; // the peer cannot write to its work_dir
     bool knows_synchronous_mode = false;
+    bool knows_standby_cluster = false;
     int32_t priority = 0;
     uint16_t wd_port = 0;
     uint16_t pgbalancer_port = 0;

@@ -45,6 +45,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("unfit", heartbeat.unfit);
     each("no_disk", heartbeat.no_disk);
     each("knows_synchronous_mode", heartbeat.knows_synchronous_mode);
+    each("knows_standby_cluster", heartbeat.knows_standby_cluster);
     each("leaving", heartbeat.leaving);
     each("founder", heartbeat.founder);
     each("lost_0", heartbeat.lost[0]);

@@ -71,6 +71,7 @@ struct PeerHeartbeat {
     bool unfit = false;   // the sender should not lead if another peer can
     bool no_disk = false; // the sender cannot write to its work_dir
     bool knows_synchronous_mode = false;
+    bool knows_standby_cluster = false;
     bool leaving = false;           // the sender gives up its vote, to shut down cleanly or to upgrade
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it lists
