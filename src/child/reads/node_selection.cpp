@@ -78,6 +78,11 @@ RouteSession &update_route_state(Session &session) {
     memory.announced = session.transaction.deferred()
                            ? deferred_kind_of(session.transaction.begun_with()->statement()->what(), memory.isolation)
                            : DeferredKind::no_transaction;
+    // A spread read is routed like the first read of a session. Otherwise, while anything is written, no other standby
+    // would be known to be as fresh as the last one.
+    if (memory.spreads_reads && memory.announced == DeferredKind::no_transaction) {
+        memory.read_us = memory.seen_us = 0;
+    }
     return memory;
 }
 
