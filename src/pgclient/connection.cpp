@@ -159,6 +159,7 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
             {"user", login_name(target.user)},
             {"password", std::string(password)},
             {"dbname", target.database},
+            {"replication", target.is_replication ? "true" : ""},
             {"application_name", application_name},
             {"options", settings},
             {"keepalives_idle", number(target.tcp.idle.count())},

@@ -77,8 +77,8 @@ void set_site_lag(NodeReport &node) {
     if (position.site_lag_bytes >= 0) {
         node.site_lag_bytes = position.site_lag_bytes;
     }
-    if (position.site_fresh_until_us != 0) {
-        node.site_lag_us = position.site_caught_up ? 0 : monotonic_now_us() - position.site_fresh_until_us;
+    if (position.site_lag_us >= 0) {
+        node.site_lag_us = position.site_lag_us;
     }
 }
 
@@ -152,6 +152,25 @@ std::vector<NodeReport> read_node_reports(const SharedState &shared) {
     count_connections(shared, nodes);
     std::erase_if(nodes, [](const NodeReport &node) { return node.snapshot.status == NodeStatus::removed; });
     return nodes;
+}
+
+std::string site_link_problem(const SharedState &shared) {
+    using enum OtherSiteState::Contact;
+    const OtherSiteState site = shared.other_site_state();
+    if (site.contact == standbys) {
+        return "the other site has no primary that answers";
+    }
+    const int leader = shared.has_standby_leader() ? shared.primary_node() : -1;
+    NodeObservation seen;
+    const bool is_cut_off = leader >= 0 && shared.read_observation(leader, seen) && !seen.receiving;
+    if (site.contact == silent) {
+        return is_cut_off ? "the other site cannot be reached, and the standby leader receives no WAL"
+                          : "the other site cannot be reached";
+    }
+    return site.contact == answers && is_cut_off
+               ? fmt::format("the standby leader receives no WAL, although the other site's primary {} answers",
+                             host_and_port(site.host.view(), site.port))
+               : "";
 }
 
 bool is_becoming_standby(const SharedState &shared, int index) {

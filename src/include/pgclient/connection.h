@@ -80,6 +80,7 @@ struct NodeTarget {
     std::string password_socket = {};
     PasswordTimeout password_timeout = {};
     TcpTimeouts tcp = {};
+    bool is_replication = false; // a physical replication connection, which takes only replication commands
     bool operator==(const NodeTarget &) const = default;
 
     // Returns the request for this login's password, to be sent to password_socket.

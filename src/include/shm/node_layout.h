@@ -367,11 +367,10 @@ struct NodePosition {
     int64_t confirmed_until_us = 0;
     // At its last answer, the standby had lacked flushed WAL for at least this long. -1 = it cannot confirm a read.
     int64_t proven_lag_us = -1;
-    // In a standby cluster, the node has replayed all that the other site's primary had flushed by this monotonic time.
-    // The time may lie before the machine's start, and so be negative. Valid in any epoch. 0 = not known.
-    int64_t site_fresh_until_us = 0;
-    int64_t site_lag_bytes = -1; // behind OtherSiteState::lsn; -1 = not known
-    bool site_caught_up = false; // the other site's primary answers, and the node has all that it has shown
+    // In a standby cluster, the lag behind the other site (health/replication/site_lag.h). Valid in any epoch.
+    int64_t site_lag_us = -1; // -1 = not known, here and in the next field
+    int64_t site_lag_bytes = -1;
+    bool exceeds_site_lag = false; // the node serves no reads, because of standby_cluster_max_lag
 
     bool operator==(const NodePosition &) const = default;
 };

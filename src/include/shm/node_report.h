@@ -78,7 +78,7 @@ struct NodeReport {
     bool takes_writes() const { return is_primary && !snapshot.standby_leader; }
     // Whether the node serves no reads because it lags by more than standby_cluster_max_lag, or by an unknown time.
     bool exceeds_site_lag(std::chrono::milliseconds limit) const {
-        return limit.count() != 0 && (!site_lag_us || std::chrono::microseconds(*site_lag_us) > limit);
+        return limit.count() != 0 && position.exceeds_site_lag;
     }
     // Whether the server responded to the last health check, even if pgbalancer does not use the node.
     bool responds() const { return seen.outcome == CheckOutcome::answered || seen.outcome == CheckOutcome::alive; }
@@ -95,6 +95,9 @@ std::string_view role_name(const NodeSnapshot &node);
 NodeReport read_node_report(const SharedState &shared, int index);
 // Reports all current nodes. Skips nodes that a reload has removed, although they stay in the node table.
 std::vector<NodeReport> read_node_reports(const SharedState &shared);
+
+// Says why a standby cluster does not follow the other site, or returns "". The text names no user.
+std::string site_link_problem(const SharedState &shared);
 
 // The clients of a pool that wait outside its queue: for a standby, or on their own connection for the end of a hold.
 uint64_t held_clients_of(const SharedState &shared, int row);

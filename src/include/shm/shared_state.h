@@ -105,8 +105,11 @@ class SharedState {
     void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
     void publish_timelines(const TimelineHistory &history) { segment().timelines.write(history); }
-    OtherSiteState other_site_state() const;
-    void publish_other_site_state(const OtherSiteState &state);
+    OtherSiteState other_site_state() const {
+        OtherSiteState state;
+        return segment().other_site.read(state) ? state : OtherSiteState();
+    }
+    void publish_other_site_state(const OtherSiteState &state) { segment().other_site.write(state); }
 
     // -- Replication positions. A process that caches them reads them again when this generation changes.
     uint64_t positions_generation() const { return segment().positions_generation.load(std::memory_order_acquire); }
