@@ -58,6 +58,12 @@ bool awaits_operator(const NodeSnapshot &node) {
     return node.status == NodeStatus::quarantined && node.fault == NodeFault::unproven;
 }
 
+// A record with an identifier but no writer is of another cluster, which has replaced that of `last_primary`.
+bool has_known_primary(const AcceptedHistory &accepted, int last_primary) {
+    return !accepted.is_standby_site &&
+           (names_node(accepted.writer) || (last_primary >= 0 && accepted.system_identifier == 0));
+}
+
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
                          const PrimaryRecord &past) {
     const int former = past.former;
@@ -79,6 +85,8 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const Ba
     }
     if (past.primary >= 0) {
         view.condition = PrimaryCondition::present;
+    } else if (!past.was_ever_known) {
+        view.condition = PrimaryCondition::no_failover;
     } else if (former < 0) {
         view.condition = condition_of_unknown(nodes);
     } else if (backends[static_cast<size_t>(former)].allow_to_failover) {

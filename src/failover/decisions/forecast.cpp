@@ -160,6 +160,9 @@ class Forecaster {
                 return fmt::format("{} is never replaced as the primary: its flag is ALWAYS_PRIMARY", nodes_[i].name);
             }
         }
+        if (result_.lost && !has_known_primary(shared_.accepted_history(), shared_.former_primary())) {
+            return std::string(kPrimaryNeverKnown);
+        }
         if (!result_.lost && result_.primary >= 0) {
             snapshots[static_cast<size_t>(result_.primary)].status = NodeStatus::down;
         }

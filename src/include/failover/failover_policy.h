@@ -11,6 +11,7 @@
 #include <chrono>
 #include <optional>
 #include <span>
+#include <string_view>
 
 namespace pgbalancer {
 
@@ -29,7 +30,7 @@ enum class PrimaryCondition : uint8_t {
     down,
     not_ready, // the server answers, but is starting up or is now a standby
     // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
-    // server answers without showing its role.
+    // server answers without showing its role, or the primary was never known.
     no_failover,
 };
 
@@ -45,7 +46,16 @@ struct PrimaryRecord {
     int former = -1;  // index of the previous primary; -1 if there was none since the start
     // A switchover was interrupted. If the former primary is now a standby, only a failover will promote a node.
     bool switchover_interrupted = false;
+    bool was_ever_known = true; // see has_known_primary()
 };
+
+// Returns true if pgbalancer has used a primary of this cluster, also before its last start. Otherwise the primary may
+// be running elsewhere, and only an operator promotes a standby. `last_primary` is an index in the node table, or -1.
+bool has_known_primary(const AcceptedHistory &accepted, int last_primary);
+
+inline constexpr std::string_view kPrimaryNeverKnown =
+    "pgbalancer has never known this cluster's primary, so it promotes no standby by itself; if the primary runs at "
+    "another site, run \"bctl site follow HOST\"; if it is lost, run \"bctl nodes promote N\"";
 
 // Returns true if the node runs as a primary and may have the cluster's data. No failover starts by itself then.
 bool awaits_operator(const NodeSnapshot &node);

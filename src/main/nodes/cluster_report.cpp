@@ -3,6 +3,7 @@
 #include "common/text.h"
 #include "common/text_table.h"
 #include "failover/commit_holders.h"
+#include "failover/failover_policy.h"
 #include "failover/forecast.h"
 #include "failover/operation.h"
 #include "pgclient/optional_functions.h"
@@ -118,8 +119,10 @@ std::string report_operations(const SharedState &shared) {
 std::string report_forecast(const SharedState &shared, const Config &config) {
     const Forecast forecast = forecast_failover(shared, config);
     const std::string primary = forecast.primary < 0 ? "the primary" : "node " + number_of(shared, forecast.primary);
-    const std::string lost =
-        forecast.lost ? fmt::format("{} is lost: ", primary) : fmt::format("if {} were lost now: ", primary);
+    const std::string lost = !forecast.lost ? fmt::format("if {} were lost now: ", primary)
+                             : has_known_primary(shared.accepted_history(), shared.former_primary())
+                                 ? fmt::format("{} is lost: ", primary)
+                                 : "there is no primary: ";
     std::string text;
     if (forecast.ready()) {
         const Assessment &successor = *forecast.succession.find(forecast.succession.successor);

@@ -316,10 +316,18 @@ NextCheck ClusterOperations::failover_due() {
     }
     const bool switchover_interrupted =
         operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
+    const Lineage &lineage = parts_.nodes.lineage();
+    const bool was_ever_known = has_known_primary(lineage.history, lineage.last_primary);
     const PrimaryView view = view_primary(snapshots(), parts_.config.backends,
                                           {.primary = shared_.primary_node(),
                                            .former = former_primary_,
-                                           .switchover_interrupted = switchover_interrupted});
+                                           .switchover_interrupted = switchover_interrupted,
+                                           .was_ever_known = was_ever_known});
+    const bool is_guarded = !was_ever_known && view.standby && parts_.nodes.first_check_over() && !running() &&
+                            std::ranges::count(snapshots(), NodeRole::primary, &NodeSnapshot::role) == 0;
+    if (!std::exchange(lacks_first_primary_, is_guarded) && is_guarded) {
+        log_at(LogLevel::warning, "no failover: {}", kPrimaryNeverKnown);
+    }
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
     if (!std::exchange(no_candidate_, alone) && alone && decides() && !shared_.in_maintenance()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");

@@ -266,6 +266,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool recovery_withheld_ = false;           // auto_recovery would start, but maintenance mode is on
     int former_primary_ = -1;                  // the current primary, or the last one if there is none now
     bool no_candidate_ = false;                // the primary is lost, and no standby can be promoted
+    bool lacks_first_primary_ = false;         // the log has said that the primary was never known
     bool awaits_return_ = false;               // the log has said that the lost primary gets shutdown_grace
     bool in_maintenance_ = false;              // maintenance mode at the last check()
     bool began_without_primary_ = false;       // there was no primary when the last operation began

@@ -330,10 +330,16 @@ def test_a_lost_asynchronous_standby_blocks_no_failover_before_the_first_replica
     await_writes(balancer)
 
 
-def test_a_synchronous_primary_that_is_dead_at_the_first_start_is_replaced(moving, guard):
+def test_a_synchronous_primary_that_is_dead_at_the_first_start_is_replaced_without_force(moving, guard):
     configure_all(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    balancer = guard(startup_grace="1s")
+    balancer.stop()
+    (balancer.directory / "pgbalancer.state").unlink()
     end(moving.primary)
-    await_writes(guard(startup_grace="1s"))
+    balancer.launch()
+    await_condition(lambda: "never known" in balancer.log_text())
+    assert balancer.command("ctl", "promote").returncode == 0
+    await_writes(balancer)
 
 
 @pytest.mark.long

@@ -624,8 +624,10 @@ def test_a_supervisor_killed_in_a_failover_leaves_a_cluster_that_the_next_one_un
 
 @pytest.mark.long
 def test_a_primary_lost_before_the_start_is_given_time_to_come(moving, guard):
+    balancer = guard(startup_grace="2s")
+    balancer.stop()
     end(moving.nodes[0], signal.SIGKILL)
-    balancer = guard(startup_grace="2s")  # returns when there is a primary
+    balancer.start(60)
     await_writes(balancer)
     moving.await_roles("down", "primary", "standby")
 

@@ -112,6 +112,30 @@ TEST(the_primary_is_classified_by_status_and_flags) {
     }
 }
 
+TEST(a_primary_is_known_only_if_it_was_used_in_this_cluster) {
+    const struct {
+        const char *what;
+        AcceptedHistory accepted;
+        int last_primary;
+        bool is_known;
+    } cases[] = {
+        {"the first start", {}, -1, false},
+        {"a stored primary", {.system_identifier = 5, .writer = NodeNumber{0}}, 0, true},
+        {"its node was removed since", {.system_identifier = 5, .writer = NodeNumber{0}}, -1, true},
+        {"agreed on, but not checked yet", {}, 0, true},
+        {"all servers are now standbys of another cluster", {.system_identifier = 6}, 0, false},
+        {"a standby leader", {.system_identifier = 5, .writer = NodeNumber{0}, .is_standby_site = true}, 0, false},
+    };
+    const auto nodes = snapshots({{down, unknown}, {up, standby}});
+    for (const auto &c : cases) {
+        const bool is_known = has_known_primary(c.accepted, c.last_primary);
+        const PrimaryView view = view_primary(nodes, backends({kAllowed, kAllowed}), {.was_ever_known = is_known});
+        if (is_known != c.is_known || (view.condition == PrimaryCondition::no_failover) == c.is_known) {
+            fail_msg("%s", c.what);
+        }
+    }
+}
+
 struct Moment {
     std::chrono::milliseconds at;
     PrimaryCondition condition;
@@ -154,7 +178,7 @@ TEST(a_failover_is_due_after_the_confirm_time) {
          true,
          {{11s, Is::down, 14s}, {13s, Is::no_failover, kNever}, {14s, Is::down, 17s}}},
         {"nobody to promote", true, false, {{11s, Is::down, kNever}, {60s, Is::down, kNever}}},
-        {"never seen: it may only be late",
+        {"not seen since the start: it may only be late",
          false,
          true,
          {{1s, Is::down, 61s}, {30s, Is::not_ready, 61s}, {61s, Is::down, 61s}}},
