@@ -21,12 +21,13 @@ bool is_lost(const NodeSnapshot &node) {
            (node.status == NodeStatus::quarantined && node.fault != NodeFault::same_server);
 }
 
-// Whether a switchover, a restart or a recovery has stopped the server.
+// Whether an operation other than a failover has stopped the server.
 bool is_away_on_purpose(const SharedState &shared, int node) {
     bool is_away = false;
     shared.for_each_operation([&](const Operation &operation) {
         const int stopped = operation.kind == OperationKind::switchover ? operation.old_primary : operation.node;
-        is_away |= operation.kind != OperationKind::failover && stopped == node &&
+        is_away |= operation.kind != OperationKind::failover &&
+                   (stopped == node || operation.kind == OperationKind::follow) &&
                    (operation.state == OperationState::running || wall_now_us() - operation.ended_us < kReturnTimeUs);
     });
     return is_away;
@@ -96,7 +97,8 @@ void EventCommand::check_node(int node) {
 // With several pgbalancers, only the one that has run an operation reports it.
 void EventCommand::check_operation(const Event &event) {
     const bool is_failover = event.type == EventType::failover;
-    if ((!is_failover && event.type != EventType::switchover) || event.peer >= 0 ||
+    const bool changes_site = event.type == EventType::takeover || event.type == EventType::follow;
+    if ((!is_failover && !changes_site && event.type != EventType::switchover) || event.peer >= 0 ||
         event.time_us < shared_.start_time_us()) {
         return;
     }
@@ -104,7 +106,7 @@ void EventCommand::check_operation(const Event &event) {
     if (is_failover && failed && std::exchange(failover_failed_, true)) {
         return;
     }
-    const std::string kind = is_failover ? "failover" : "switchover";
+    const std::string kind(name_of(event.type));
     add(failed ? kind + "_failed" : kind, event.node, event.old_primary, fmt::format("{} {}", kind, event.text.view()));
 }
 

@@ -235,6 +235,12 @@ Status Supervisor::reload(const std::string &changes) {
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
 }
 
+// After a power failure, a primary that has become a standby must not be found without the change that explains it.
+Status Supervisor::configure_durably(const std::string &changes) {
+    const Status applied = reload(changes);
+    return applied ? sync_file(overrides_path(config_.work_dir)) : applied;
+}
+
 Status Supervisor::set(const std::string &change) {
     auto reloaded = reload_with_change(config_, parts_.config_layers, change, operations_);
     if (!reloaded) {

@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/descriptors.h"
 #include "common/log.h"
+#include "config/other_site.h"
 #include "failover/commands.h"
 #include "failover/successor.h"
 #include "main/operations/hold_policy.h"
@@ -126,7 +127,8 @@ GuardView ServerGuard::view(int node) const {
                   .has_primary = parts_.nodes.primary() >= 0,
                   .in_maintenance = shared.in_maintenance(),
                   .others_can_fail_over = config.peers.size() >= 3 && promotes_standbys(config) &&
-                                          config.backends[node].allow_to_failover && !shared.in_maintenance()};
+                                          !is_standby_cluster(config) && config.backends[node].allow_to_failover &&
+                                          !shared.in_maintenance()};
     now.named = named_node(node, now.is_promised);
     if (Operation last; shared.read_operation(shared.last_operation(), last)) {
         now.is_worked_on = last.state == OperationState::running && (last.node == node || is_promotion(last.kind));

@@ -142,6 +142,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void stop(ShutDownMode mode) override;
     Status reload(const std::string &changes) override;
     Status set(const std::string &change) override;
+    Status configure_durably(const std::string &changes);
     void apply_configuration(ReloadResult reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }

@@ -48,6 +48,21 @@ PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
     return down ? PrimaryCondition::down : PrimaryCondition::not_ready;
 }
 
+// A server that runs as a primary may be this site's primary, or a leader that was promoted by hand. Only an operator
+// decides about such a site.
+PrimaryCondition condition_of_leader(std::span<const NodeSnapshot> nodes, int former) {
+    const auto is_writable = [](const NodeSnapshot &node) { return node.fault == NodeFault::writable; };
+    if (former >= 0) {
+        const NodeSnapshot &leader = nodes[static_cast<size_t>(former)];
+        return is_writable(leader)                    ? PrimaryCondition::no_failover
+               : leader.status == NodeStatus::removed ? PrimaryCondition::down
+                                                      : condition_of(leader, false);
+    }
+    return std::ranges::any_of(nodes, is_writable) ? PrimaryCondition::no_failover
+           : std::ranges::count(nodes, NodeStatus::connecting, &NodeSnapshot::status) > 0 ? PrimaryCondition::not_ready
+                                                                                          : PrimaryCondition::down;
+}
+
 } // namespace
 
 std::chrono::milliseconds confirm_time_of(const Config &config, const NodeObservation &primary) {
@@ -68,7 +83,7 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const Ba
                          const PrimaryRecord &past) {
     const int former = past.former;
     PrimaryView view;
-    view.known = former >= 0;
+    view.known = former >= 0 || past.is_standby_cluster;
     for (size_t i = 0; i < nodes.size(); i++) {
         // Another server that runs as a primary is up only until it has been judged.
         const bool is_being_judged = past.primary < 0 && former >= 0 && static_cast<int>(i) != former &&
@@ -81,10 +96,13 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const Ba
         view.answering += answers ? 1 : 0;
         NodeFacts facts = node_facts(static_cast<int>(i), nodes[i], backends[i]);
         facts.diverged = false; // a diverged standby lets the failover start, which then rejects it and reports why
-        view.standby = view.standby || (facts.node != former && why_not_promotable(facts, {}).empty());
+        view.standby = view.standby || (facts.node != former && nodes[i].fault != NodeFault::past_fork &&
+                                        why_not_promotable(facts, {}).empty());
     }
     if (past.primary >= 0) {
         view.condition = PrimaryCondition::present;
+    } else if (past.is_standby_cluster) {
+        view.condition = condition_of_leader(nodes, former);
     } else if (!past.was_ever_known) {
         view.condition = PrimaryCondition::no_failover;
     } else if (former < 0) {

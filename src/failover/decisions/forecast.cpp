@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/result.h"
 #include "config/discovery.h"
+#include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
 #include "failover/guard_policy.h"
@@ -35,7 +36,9 @@ class Forecaster {
         const int primary = shared_.primary_node();
         result_.lost = primary < 0;
         result_.primary = primary < 0 ? shared_.former_primary() : primary;
-        result_.primary = result_.primary < count ? result_.primary : -1;
+        const AcceptedHistory accepted = shared_.accepted_history();
+        const bool has_no_leader = is_standby_cluster(config_) ? accepted.followed_site == 0 : accepted.is_standby_site;
+        result_.primary = result_.primary < count && !(result_.lost && has_no_leader) ? result_.primary : -1;
         const std::vector<Problem> problems = find_problems(last_answers(shared_, config_));
         for (int node = 0; node < count; node++) {
             note_problems(nodes_.emplace_back(last_seen(node)), problems, false);
@@ -59,7 +62,7 @@ class Forecaster {
         }
         if (!result_.obstacle.empty()) {
             result_.succession.successor = -1;
-        } else {
+        } else if (!is_standby_cluster(config_)) {
             result_.obstacle = why_no_writes();
         }
         for (const Problem &problem : problems) {
@@ -153,21 +156,28 @@ class Forecaster {
             const BackendConfig &backend = config_.backends[i];
             snapshots[i].status = nodes_[i].status;
             snapshots[i].role = nodes_[i].role;
-            if (const NodeSnapshot now = current_snapshot(shared_, static_cast<int>(i)); awaits_operator(now)) {
+            const NodeSnapshot now = current_snapshot(shared_, static_cast<int>(i));
+            snapshots[i].fault = now.fault;
+            const bool is_in_the_way = result_.primary < 0 || result_.primary == static_cast<int>(i);
+            if (awaits_operator(now) || (now.fault == NodeFault::writable && is_in_the_way)) {
                 return fmt::format("{}: {}", nodes_[i].name, now.last_error.view());
             }
             if (backend.always_primary && !backend.removed) {
                 return fmt::format("{} is never replaced as the primary: its flag is ALWAYS_PRIMARY", nodes_[i].name);
             }
         }
-        if (result_.lost && !has_known_primary(shared_.accepted_history(), shared_.former_primary())) {
+        if (result_.lost && !is_standby_cluster(config_) &&
+            !has_known_primary(shared_.accepted_history(), shared_.former_primary())) {
             return std::string(kPrimaryNeverKnown);
         }
         if (!result_.lost && result_.primary >= 0) {
             snapshots[static_cast<size_t>(result_.primary)].status = NodeStatus::down;
         }
-        const PrimaryView view = view_primary(snapshots, config_.backends, {.primary = -1, .former = result_.primary});
-        if (result_.primary >= 0 && !config_.backends[static_cast<size_t>(result_.primary)].allow_to_failover) {
+        const PrimaryView view =
+            view_primary(snapshots, config_.backends,
+                         {.former = result_.primary, .is_standby_cluster = is_standby_cluster(config_)});
+        if (result_.primary >= 0 && !is_standby_cluster(config_) &&
+            !config_.backends[static_cast<size_t>(result_.primary)].allow_to_failover) {
             return nodes_[static_cast<size_t>(result_.primary)].name +
                    " would not be replaced: its flag is DISALLOW_TO_FAILOVER";
         }
@@ -259,7 +269,7 @@ class Forecaster {
         wait.promotion = wait.measured == 0
                              ? kUsualPromotion
                              : std::chrono::duration_cast<std::chrono::milliseconds>(held / wait.measured);
-        if (config_.guard_primary && config_.use_watchdog && result_.primary >= 0 &&
+        if (config_.guard_primary && config_.use_watchdog && result_.primary >= 0 && !is_standby_cluster(config_) &&
             config_.backends[static_cast<size_t>(result_.primary)].member >= 0) {
             // This time runs from the loss, like the other phases. A measured promotion may include a part of it.
             const auto fenced = std::chrono::milliseconds(kFencedAfterUs / 1000);

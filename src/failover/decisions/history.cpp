@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 #include "pgclient/server_text.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 
@@ -246,6 +247,38 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
         add_progress(merged, own);
     }
     return merged;
+}
+
+// ---- A standby cluster ----
+
+uint64_t site_key(const Config &config) {
+    // 62 bits, because the key is stored as a JSON integer.
+    const uint64_t key = SharedState::name_key(config.standby_cluster + " " + config.standby_cluster_slot) >> 2;
+    return config.standby_cluster.empty() ? 0 : key + 1;
+}
+
+AcceptedHistory advance_with_leader(const AcceptedHistory &accepted, const ServerHistory &leader, bool receives) {
+    AcceptedHistory next = accepted;
+    next.writer = leader.id;
+    next.system_identifier = leader.system_identifier != 0 ? leader.system_identifier : accepted.system_identifier;
+    const bool was_rewound =
+        leader.timeline != 0 && leader.timeline < accepted.timeline && receives && !leader.timeline_may_lag;
+    if (leader.timeline > accepted.timeline || was_rewound) {
+        next.timeline = leader.timeline;
+        next.forks = {};
+        next.generation += was_rewound ? 1 : 0;
+    }
+    if (leader.forks.timeline == next.timeline) {
+        next.forks = leader.forks;
+    }
+    return next;
+}
+
+bool is_past_fork(const OtherSiteState &site, const ServerHistory &standby) {
+    const AcceptedHistory theirs{.system_identifier = site.system_identifier,
+                                 .timeline = site.timeline,
+                                 .forks = site.forks.timeline == site.timeline ? site.forks : Forks{}};
+    return standby.timeline != 0 && !is_foreign(theirs, standby) && relate(theirs, standby) == Relation::diverged;
 }
 
 // ---- Overwriting a server ----

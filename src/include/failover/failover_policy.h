@@ -47,6 +47,8 @@ struct PrimaryRecord {
     // A switchover was interrupted. If the former primary is now a standby, only a failover will promote a node.
     bool switchover_interrupted = false;
     bool was_ever_known = true; // see has_known_primary()
+    // A failover replaces the standby leader, which `primary` and `former` then name, or sets up the first one.
+    bool is_standby_cluster = false;
 };
 
 // Returns true if pgbalancer has used a primary of this cluster, also before its last start. Otherwise the primary may

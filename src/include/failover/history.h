@@ -5,6 +5,7 @@
 // server with a higher number may have left the accepted timeline before its last commits.
 #pragma once
 
+#include "config/config.h"
 #include "shm/node_layout.h"
 
 #include <cstdint>
@@ -83,6 +84,19 @@ AcceptedHistory start_anew(const AcceptedHistory &accepted, const ServerHistory 
 
 // Returns a pgbalancer's record after it has received the agreed one. Its own may have advanced further.
 AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed);
+
+// ---- A standby cluster ----
+//
+// The other site answers for the data. So the record has no positions, and only shows the standby leader's history.
+
+// Identifies the other site's servers and slot, for AcceptedHistory::followed_site. 0 = this is no standby cluster.
+uint64_t site_key(const Config &config);
+
+// Like advance(), after a check of the standby leader. Only a leader that `receives` proves an older timeline.
+AcceptedHistory advance_with_leader(const AcceptedHistory &accepted, const ServerHistory &leader, bool receives);
+
+// Returns true if the standby has replayed WAL that the other site has given up, so that it can never follow that site.
+bool is_past_fork(const OtherSiteState &site, const ServerHistory &standby);
 
 // ---- Overwriting a server ----
 

@@ -64,7 +64,7 @@ struct OperationContext {
     // The primary's machine is shutting down, and starts no service for a command. So the switchover stops the server
     // by SQL, and leaves its start as a standby to the next boot. Transactions get only a moment to end.
     bool hands_over = false;
-    // No person has asked for this `follow`. It stops no primary, and rewinds servers only if `given_up_us` is set.
+    // No person has asked for this `follow`. It stops no primary, and rewinds no server.
     bool is_automatic = false;
     std::string obstacle = {}; // if not empty, the operation fails at once with this message
 };

@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 #include "common/text_table.h"
+#include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "failover/failover_policy.h"
 #include "failover/forecast.h"
@@ -74,7 +75,7 @@ std::string report_nodes(const SharedState &shared) {
         const NodeSnapshot &node = report.snapshot;
         rows.push_back({to_text(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
                         std::string(name_of(node.status)),
-                        std::string(name_of(node.role)) + (report.is_primary ? " *" : ""), weight_text(node.weight),
+                        std::string(role_name(node)) + (report.is_primary ? " *" : ""), weight_text(node.weight),
                         report.seen.timeline != 0 ? std::to_string(report.seen.timeline) : "-",
                         lag_text(shared, report), time_text(node.last_status_change_us), remark_of(shared, report)});
     }
@@ -119,12 +120,18 @@ std::string report_operations(const SharedState &shared) {
 std::string report_forecast(const SharedState &shared, const Config &config) {
     const Forecast forecast = forecast_failover(shared, config);
     const std::string primary = forecast.primary < 0 ? "the primary" : "node " + number_of(shared, forecast.primary);
-    const std::string lost = !forecast.lost ? fmt::format("if {} were lost now: ", primary)
-                             : has_known_primary(shared.accepted_history(), shared.former_primary())
-                                 ? fmt::format("{} is lost: ", primary)
-                                 : "there is no primary: ";
+    const bool was_known = is_standby_cluster(config)
+                               ? forecast.primary >= 0
+                               : has_known_primary(shared.accepted_history(), shared.former_primary());
+    const std::string lost =
+        !forecast.lost ? fmt::format("if {} were lost now: ", primary)
+        : was_known    ? fmt::format("{} is lost: ", primary)
+                       : fmt::format("there is no {}: ", is_standby_cluster(config) ? "standby leader" : "primary");
     std::string text;
-    if (forecast.ready()) {
+    if (forecast.ready() && is_standby_cluster(config)) {
+        text = fmt::format("{}node {} would become the standby leader\n", lost,
+                           number_of(shared, forecast.succession.successor));
+    } else if (forecast.ready()) {
         const Assessment &successor = *forecast.succession.find(forecast.succession.successor);
         text = fmt::format(
             "{}node {} would be promoted and would lack {} bytes of WAL; sessions would wait for about {} s\n", lost,

@@ -91,6 +91,26 @@ std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, 
                : "";
 }
 
+std::string loss_by_takeover(const SharedState &shared) {
+    const OtherSiteState site = shared.other_site_state();
+    if (site.contact == OtherSiteState::Contact::standbys) {
+        return "the other site has only standbys, whose WAL is fetched first; any commits that they lack are given up";
+    }
+    uint64_t received = 0;
+    for (const NodeReport &node : read_node_reports(shared)) {
+        received = std::max(received, node.is_up() ? std::max(node.position.received_lsn, node.seen.lsn) : 0);
+    }
+    if (site.lsn == 0 || received == 0) {
+        return "how much WAL is missing is not known, because pgbalancer has not seen the position of the other site's "
+               "primary; any commits that this site lacks are given up";
+    }
+    return fmt::format("this site lacks {} bytes of the WAL that the other site's primary had {} s ago; any commits in "
+                       "that WAL or after it are given up{}",
+                       site.lsn - std::min(site.lsn, received),
+                       (monotonic_now_us() - site.answered_monotonic_us) / 1'000'000,
+                       site.has_primary() ? "; that primary still answers" : "");
+}
+
 std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node) {
     for (const Problem &problem : find_problems(last_answers(shared, config))) {
         if (problem.condition == "logical_slots" && (node < 0 || problem.node == node)) {

@@ -24,6 +24,9 @@ std::string loss_by_promotion(const SharedState &shared, const NodeTable &table,
 // `node` is overwritten with the primary's data.
 std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, int node);
 
+// Says how much of the other site's WAL a standby cluster may lack. Never empty.
+std::string loss_by_takeover(const SharedState &shared);
+
 // Returns which logical replication slots a switchover to `node` (-1 = any standby) would lose, or an empty text.
 std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node);
 

@@ -26,7 +26,9 @@ constexpr double kMaxWeight = 1000000; // the same limit as for backend_weightN
 
 std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
 
-std::string_view role_text(NodeRole role) { return role == NodeRole::unknown ? "role unknown" : name_of(role); }
+std::string_view role_text(const NodeSnapshot &node) {
+    return node.role == NodeRole::unknown ? "role unknown" : role_name(node);
+}
 
 std::string cause_of(StreamingProblem hindrance, const SharedState &shared, int node) {
     switch (hindrance) {
@@ -55,6 +57,7 @@ void NodeTable::set_view(int index, NodeView view) {
     node.server = view;
     node.seen.outcome = CheckOutcome::none;
     node.role_set_us = wall_now_us();
+    node.changed_at = clock_();
     node.starting_since = node.probation_ends_at = 0ns;
 }
 
@@ -64,7 +67,7 @@ void NodeTable::promote(int index, int former) {
     }
     take_position();
     apply({PromotionEvent::accepted, {.node = id(index)}});
-    set_view(index, {.status = NodeStatus::up, .role = NodeRole::primary});
+    set_view(index, {.status = NodeStatus::up, .role = is_standby_cluster_ ? NodeRole::standby : NodeRole::primary});
     at(index).admin_state = AdminState::in_service;
     at(index).diverged = false;
     if (former >= 0 && former != index) {
@@ -86,6 +89,7 @@ void NodeTable::recovered(int index) {
     at(index).probation_ends_at = 0ns;
     at(index).losses = 0;
     at(index).last_followed = id(primary_);
+    at(index).changed_at = clock_();
     update_status();
 }
 
@@ -157,7 +161,10 @@ NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
     }
     const std::vector<ClusterNode> now = members();
     // Choose the primary again first, because the attached node may be the returning primary.
-    const NodeFault fault = fault_of(index, now, decide_primary(now, lineage_, primary_, named_primary()));
+    const NodeFault fault =
+        fault_of(index, now,
+                 is_standby_cluster_ ? decide_standby_leader(now, lineage_, last_leader(), promotes_)
+                                     : decide_primary(now, lineage_, primary_, named_primary()));
     // The last check of a detached primary may be older than the accepted position. The next check then decides.
     const bool needs_proof = !force && before != AdminState::in_service && index == lineage_.last_primary &&
                              fault != NodeFault::none &&
@@ -169,7 +176,7 @@ NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
     if (!needs_proof && fault != NodeFault::none && fault != NodeFault::unsteady &&
         fault != NodeFault::refuses_logins) {
         // With force, an operator may declare this primary's data to be the cluster's, but only if there is no primary.
-        if (!force || primary_ >= 0 || node.server.role != NodeRole::primary) {
+        if (!force || primary_ >= 0 || node.server.role != NodeRole::primary || is_standby_cluster_) {
             return refuse(explain(index, fault));
         }
         loss = loss_by_attach(shared_, *this, index, nodes_with_more(now, index));
@@ -461,8 +468,7 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     case NodeFault::writable:
         return "the server runs as a primary, but this is a standby cluster; run \"bctl site follow\" to make it a "
                "standby, or \"bctl site take-over\" to let this site take writes";
-    case NodeFault::past_fork:
-        return "the standby has WAL that the other site gave up in a failover; the node needs recovery";
+    case NodeFault::past_fork: return "the standby has WAL that the other site has given up; the node needs recovery";
     case NodeFault::unsteady:
         return fmt::format(
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
@@ -517,10 +523,14 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     NodeSnapshot &published = node.published;
     const NodeSnapshot before = published;
     published.status = status;
-    published.role = decide_role(node.server, primary_ >= 0 && primary_ != index);
+    published.standby_leader = is_standby_leader(index, status);
+    published.role =
+        published.standby_leader ? NodeRole::primary : decide_role(node.server, primary_ >= 0 && primary_ != index);
+    const bool has_new_role = role_name(published) != role_name(before);
     node.was_used = node.was_used || status == NodeStatus::up;
     if (!reason.empty()) {
-        const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
+        const bool recoverable =
+            reason.ends_with("needs recovery") && (primary_ >= 0 || is_standby_cluster_) && leader_ < 0;
         const std::string hint = recoverable ? fmt::format(" (bctl nodes recover {})", published.id) : "";
         published.last_error.set(shortened(reason + hint, published.last_error.kMaxBytes));
     } else if (node.seen.outcome != CheckOutcome::none) {
@@ -534,16 +544,16 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     const bool is_harmless = published.fault == NodeFault::same_server;
     const bool is_unproven = published.fault == NodeFault::second_primary && primary_ >= 0 && !node.diverged;
     const bool split_brain = status == NodeStatus::quarantined && published.role == NodeRole::primary && !is_harmless &&
-                             !is_unproven && published.fault != NodeFault::unproven &&
+                             !is_unproven && published.fault != NodeFault::unproven && !is_standby_cluster_ &&
                              (primary_ >= 0 || published.fault != NodeFault::other_cluster) &&
                              !(index == lineage_.last_primary && published.fault == NodeFault::second_primary);
     const bool is_new_split = !std::exchange(node.split_brain_logged, split_brain) && split_brain;
-    if (status == before.status && published.role == before.role && !new_text && !is_new_split &&
+    if (status == before.status && !has_new_role && !new_text && !is_new_split &&
         published.refuses_logins == before.refuses_logins) {
         return !(published.address == before.address) || published.name_has_moved != before.name_has_moved;
     }
     const bool good = published.is_used() && !published.refuses_logins;
-    const bool changed = status != before.status || published.role != before.role;
+    const bool changed = status != before.status || has_new_role;
     // The server of a machine that joins a site cannot answer before it has a copy of the data.
     const bool is_new = node.is_guarded && index != lineage_.last_primary && !node.was_used && !node.was_primary &&
                         node.stored_lsn == 0 && node.server.role == NodeRole::unknown &&
@@ -557,7 +567,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
                : good || is_harmless || is_new ? LogLevel::notice
                                                : LogLevel::warning,
                "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", published.id, address_of(published),
-               name_of(status), role_text(published.role), good || published.last_error.view().empty() ? "" : ": ",
+               name_of(status), role_text(published), good || published.last_error.view().empty() ? "" : ": ",
                good ? "" : published.last_error.bytes);
     }
     if (!changed) {
@@ -569,8 +579,8 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
         std::string text = fmt::format("{} -> {}", name_of(before.status), name_of(status));
         record(EventType::node_status, index, good ? text : fmt::format("{}: {}", text, published.last_error.bytes));
     }
-    if (published.role != before.role) {
-        record(EventType::node_role, index, fmt::format("{} -> {}", name_of(before.role), name_of(published.role)));
+    if (has_new_role) {
+        record(EventType::node_role, index, fmt::format("{} -> {}", role_name(before), role_name(published)));
     }
     return true;
 }
@@ -598,7 +608,7 @@ std::string NodeTable::description() const {
             continue;
         }
         text += fmt::format("node {}: {} {}, {}", node.published.id, address_of(node.published),
-                            name_of(node.published.status), role_text(node.published.role));
+                            name_of(node.published.status), role_text(node.published));
         if ((!node.published.is_used() || node.published.refuses_logins) && !node.published.last_error.view().empty()) {
             text += fmt::format(": {}", node.published.last_error.view());
         }

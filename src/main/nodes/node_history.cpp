@@ -43,6 +43,10 @@ ServerHistory NodeTable::server_history(int index) const {
 }
 
 std::string_view NodeTable::why_not_overwritten(int index) const {
+    if (at(index).is_past_fork) {
+        return at(index).own_wal || last_leader() < 0 ? "the server may have commits that the other site never had"
+                                                      : "";
+    }
     ServerHistory server = server_history(index);
     // No health report announces that a standby has replayed more.
     if (NodeObservation seen; !server.is_primary && read_check(index, seen) && seen.server == at(index).seen.server) {
@@ -123,12 +127,15 @@ void NodeTable::note_stored_wal() {
 // Remembers what a later check might no longer show.
 void NodeTable::note_unproven(std::span<const ClusterNode> all) {
     const AcceptedHistory &accepted = lineage_.history;
-    const bool is_open = primary_ < 0 && first_check_over_ && named_primary() < 0;
+    const bool is_open = primary_ < 0 && first_check_over_ && named_primary() < 0 && !is_standby_cluster_;
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
         const ServerHistory &server = all[i].history;
         const bool is_unproven = is_open && judge_primary(all, lineage_, i, false).verdict == Judgement::unproven;
         node.unproven_since = !is_unproven ? 0ns : node.unproven_since == 0ns ? clock_() : node.unproven_since;
+        if (is_standby_cluster_) {
+            continue; // see compare_with_other_site()
+        }
         const std::pair before(node.diverged, node.own_wal);
         if (decides() && i != primary_ && node.server.status == NodeStatus::up) {
             // A primary that was set back writes other WAL than before, and passes the accepted position in time.
@@ -280,16 +287,22 @@ void NodeTable::forget_what_is_hidden() {
         history.lsn = history.record_lsn = history.next_xid = 0;
         history.forks = {};
     }
+    if (is_standby_cluster_) {
+        history.lsn = history.record_lsn = history.next_xid = 0;
+    }
 }
 
 // Takes the last check of the primary in use into the record, and publishes the record.
 void NodeTable::advance_history() {
     const AcceptedHistory &history = lineage_.history;
-    if (primary_ >= 0) {
+    // A takeover chooses the standby leader while that is in use, which must not end the record of its promotion.
+    if (primary_ >= 0 && !(is_standby_cluster_ && promotion().time_us != 0 && is_held_for_promotion())) {
         const bool is_checked = at(primary_).seen.outcome == CheckOutcome::answered;
         const bool is_back = id(primary_) == history.writer && peer_role_ == PeerRole::alone && promotes_ &&
-                             find_id(promotion().node) >= 0;
-        if (is_checked) {
+                             !is_standby_cluster_ && find_id(promotion().node) >= 0;
+        if (is_checked && is_standby_cluster_) {
+            lineage_.history = advance_with_leader(history, server_history(primary_), at(primary_).seen.receiving);
+        } else if (is_checked) {
             const uint64_t lsn = history.lsn;
             set_history(advance(history, server_history(primary_)));
             position_monotonic_us_ = history.lsn != lsn ? monotonic_now_us() : position_monotonic_us_;
@@ -326,6 +339,8 @@ void NodeTable::adopt_history(const SavedNodes &agreed) {
     AcceptedHistory theirs = agreed.history;
     renumber(theirs, agreed.nodes);
     take_history_of_peers(merge(lineage_.history, theirs));
+    lineage_.history.is_standby_site = theirs.is_standby_site;
+    lineage_.history.followed_site = theirs.followed_site;
     // Only the promised server itself may be promoted, so it never counts as moved.
     const auto named = std::ranges::find(agreed.nodes, agreed.history.promotion.node, &SavedNode::id);
     if (theirs.promotion.is_promised()) {
@@ -373,7 +388,8 @@ void NodeTable::choose_successor(int index, bool is_checked) {
     const AcceptedHistory &history = lineage_.history;
     Promotion choice{.node = id(index), .time_us = wall_now_us()};
     const CommitHolders holders = commit_holders(shared_);
-    choice.gives_up_tail = (shared_.hold() & kHoldSwitchover) != 0 || !holders.may_miss_commits();
+    choice.gives_up_tail =
+        (shared_.hold() & kHoldSwitchover) != 0 || history.is_standby_site || !holders.may_miss_commits();
     choice.is_proven =
         is_checked && holders.needs_proof && holders.num_sync > 0 && commits_wait_by_default(shared_, index);
     if (!choice.gives_up_tail) {

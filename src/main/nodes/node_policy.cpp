@@ -113,6 +113,19 @@ int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, i
     return -1;
 }
 
+int decide_standby_leader(std::span<const ClusterNode> nodes, const Lineage &lineage, int last, bool promotes) {
+    const auto can_lead = [&lineage](const ClusterNode &node) {
+        return node.exists && node.wanted &&
+               node.server == NodeView{.status = NodeStatus::up, .role = NodeRole::standby} && !node.is_past_fork &&
+               !is_foreign(node, lineage);
+    };
+    if (last >= 0 && can_lead(nodes[last])) {
+        return last;
+    }
+    const auto first = std::ranges::find_if(nodes, can_lead);
+    return promotes || first == nodes.end() ? -1 : static_cast<int>(first - nodes.begin());
+}
+
 uint64_t find_replacement_cluster(std::span<const ClusterNode> nodes, const Lineage &lineage,
                                   bool is_managed_elsewhere) {
     if (is_managed_elsewhere && lineage.last_primary >= 0) {

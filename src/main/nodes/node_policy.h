@@ -47,6 +47,7 @@ struct ClusterNode {
     bool may_be_primary = true;                       // false with the flag MANY_SERVERS
     // The node counts as the last primary: it leads to that server, or another manager has put it in that place.
     bool succeeds = false;
+    bool is_past_fork = false; // see failover/history.h
 };
 
 // What pgbalancer has accepted. Survives restarts.
@@ -74,6 +75,10 @@ Judgement judge_primary(std::span<const ClusterNode> nodes, const Lineage &linea
 // primary beside it is not used. If several nodes lead to the primary's server, the first that accepts logins is
 // chosen. `always_primary` is the node with that flag or Patroni's leader, which is never judged, or -1.
 int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary);
+
+// The same for a standby cluster. `last` is the last standby leader, or -1. It stays the leader while it answers,
+// whether or not it receives WAL. If pgbalancer `promotes` standbys, only an operation makes another node the leader.
+int decide_standby_leader(std::span<const ClusterNode> nodes, const Lineage &lineage, int last, bool promotes);
 
 // Returns the system identifier of another cluster that has replaced the accepted one, or 0. That is so if all servers
 // are up and belong to it. With `is_managed_elsewhere`, it is enough that the last primary's name leads to its primary,

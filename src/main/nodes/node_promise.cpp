@@ -41,7 +41,10 @@ void NodeTable::judge_standbys(bool are_unknown) {
 // are synchronous. If no primary was ever seen, only the standbys' settings show whether replication is synchronous.
 void NodeTable::note_replication_mode() {
     const auto is_synchronous = [](const Node &node) { return node.seen.replication == ReplicationMode::synchronous; };
-    if (primary_ >= 0) {
+    if (is_standby_cluster_) {
+        noted_mode_ = {-1, ReplicationMode::unknown};
+        remember_standbys({}); // no commit waits for a standby here
+    } else if (primary_ >= 0) {
         const std::pair mode(primary_, at(primary_).seen.replication);
         if (std::exchange(noted_mode_, mode) != mode) {
             judge_standbys(mode.second != ReplicationMode::asynchronous);
@@ -56,11 +59,12 @@ void NodeTable::note_replication_mode() {
 // Runs before a new primary is published, because a promise holds only for one primary on one timeline.
 void NodeTable::update_promise() {
     const SynchronousProposal proposal = shared_.synchronous().proposal.read();
-    if (owns_promise() && (promise_.is_managed || (wanted_mode_ != SynchronousMode::off &&
+    if (owns_promise() && (promise_.is_managed || (wanted_mode_ != SynchronousMode::off && !is_standby_cluster_ &&
                                                    (!has_peers_ || why_group_lacks_mode(shared_).empty())))) {
         if (!promise_.is_managed || promise_.primary != last_primary_address()) {
             change_promise({.is_managed = true});
-        } else if (promise_.timeline != lineage_.history.timeline) {
+        } else if (promise_.timeline != lineage_.history.timeline ||
+                   (is_standby_cluster_ && !promise_.holders.empty())) {
             change_promise({.is_managed = true, .list = record_.promise.list});
         }
     }
@@ -110,7 +114,7 @@ void NodeTable::begin_revision() {
 // because each holder has every commit.
 void NodeTable::update_record() {
     SynchronousRecord next = record_;
-    next.promise = {.is_managed = promise_.is_managed};
+    next.promise = {.is_managed = promise_.is_managed && !is_standby_cluster_};
     next.promise.list.set(promise_.list);
     if (!promise_.holders.empty() && promise_.primary == last_primary_address() &&
         promise_.timeline == lineage_.history.timeline) {
@@ -124,7 +128,7 @@ void NodeTable::update_record() {
     const bool is_replaced =
         (shared_.hold() & kHoldFailover) != 0 ||
         ((shared_.hold() & kHoldSwitchover) != 0 && names_node(successor) && successor != id(primary_));
-    next.server = promise_.is_managed && owns_promise() && !is_replaced ? primary_ : -1;
+    next.server = next.promise.is_managed && owns_promise() && !is_replaced ? primary_ : -1;
     next.is_wanted = wanted_mode_ != SynchronousMode::off;
     next.is_strict = wanted_mode_ == SynchronousMode::strict;
     if (std::exchange(record_, next) != next) {

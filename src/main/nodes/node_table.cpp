@@ -2,6 +2,7 @@
 
 #include "common/log.h"
 #include "config/discovery.h"
+#include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
@@ -195,6 +196,7 @@ void NodeTable::configure(const Config &config) {
     wanted_mode_ = config.synchronous_mode;
     has_peers_ = config.use_watchdog;
     promotes_ = promotes_standbys(config);
+    is_standby_cluster_ = pgbalancer::is_standby_cluster(config);
     recovers_ = promotes_ || (config.backend_discovery.empty() && !config.recovery_command.empty());
     const int last_primary = lineage_.last_primary;
     const SavedNodes before = saved_nodes();
@@ -231,7 +233,7 @@ void NodeTable::configure(const Config &config) {
         node.is_guarded = config.use_watchdog && config.guard_primary && backend.member >= 0;
         longest_check_ = std::max(longest_check_, backend.health_check_timeout);
         node.allow_to_failover = backend.allow_to_failover && config.backend_discovery.empty();
-        if (backend.always_primary) {
+        if (backend.always_primary && !is_standby_cluster_) {
             always_primary_ = i;
         }
     }
@@ -292,7 +294,7 @@ void NodeTable::update_first_check() {
 NodeTraits NodeTable::traits_of(int index) const {
     const Node &node = at(index);
     return {.always_primary = index == always_primary_,
-            .only_node = configured_node_count() == 1,
+            .only_node = configured_node_count() == 1 && !is_standby_cluster_,
             .starting_too_long = node.starting_since != 0ns && clock_() - node.starting_since >= startup_grace_};
 }
 
@@ -329,7 +331,9 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
         node.losses = now - node.up_since < max_probation_ ? node.losses + 1 : 1;
     } else if (!was_up && is_up) {
         node.up_since = now;
-        on_standby_returned(node);
+        if (!is_standby_cluster_ || index != lineage_.last_primary) {
+            on_standby_returned(node);
+        }
     }
 }
 
@@ -405,7 +409,7 @@ std::vector<ClusterNode> NodeTable::members() const {
         const NodeObservation &seen = at(primary_).seen;
         if (seen.outcome == CheckOutcome::answered && !seen.in_recovery) {
             known = PrimaryReference::compared;
-        } else if (seen.outcome == CheckOutcome::none && seen.in_recovery) {
+        } else if (seen.outcome == CheckOutcome::none && seen.in_recovery && !is_standby_cluster_) {
             known = PrimaryReference::just_promoted;
         }
     }
@@ -427,9 +431,10 @@ std::vector<ClusterNode> NodeTable::members() const {
              .verdict = comparison_of(node).verdict,
              .server_key = node.published.server,
              .may_be_primary = !node.many_servers,
-             .succeeds = was_demoted || (primary_server_ != 0 && node.published.server == primary_server_)});
+             .succeeds = was_demoted || (primary_server_ != 0 && node.published.server == primary_server_),
+             .is_past_fork = node.is_past_fork});
         members.back().unconfirmed =
-            node.server.role == NodeRole::standby && !is_confirmed(members.back(), lineage_, known);
+            node.server.role == NodeRole::standby && i != primary_ && !is_confirmed(members.back(), lineage_, known);
     }
     return members;
 }
@@ -453,6 +458,7 @@ bool NodeTable::update_status() {
     forget_what_is_hidden();
     note_missed_wal();
     note_stored_wal();
+    compare_with_other_site();
     std::vector<ClusterNode> all = members();
     const bool is_managed_elsewhere = !promotes_ && named_primary() < 0;
     if (const uint64_t other = decides() ? find_replacement_cluster(all, lineage_, is_managed_elsewhere) : 0) {
@@ -469,6 +475,7 @@ bool NodeTable::update_status() {
         all = members();
     }
     choose_primary(all);
+    mark_site();
     advance_history();
     note_left_behind();
     note_replication_mode();
@@ -511,11 +518,7 @@ bool NodeTable::update_status() {
     }
     if (new_primary) {
         epoch_ += changed ? 0 : 1;
-        const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).published);
-        const bool planned = (shared_.hold() & (kHoldSwitchover | kHoldRestart)) != 0 ||
-                             (reported >= 0 && at(reported).admin_state != AdminState::in_service);
-        log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: {}", text);
-        record(EventType::primary_changed, primary_, text, former_primary_);
+        report_primary(reported);
     }
     if (touched || any_new_fault) {
         publish();
@@ -523,12 +526,23 @@ bool NodeTable::update_status() {
     return changed || new_primary || any_new_fault;
 }
 
+// `reported` is the primary that was named last, or -1.
+void NodeTable::report_primary(int reported) {
+    const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).published);
+    const bool takes_over = lineage_.history.is_standby_site && names_node(promotion().node) && !is_standby_cluster_;
+    const bool planned = (shared_.hold() & (kHoldSwitchover | kHoldRestart)) != 0 || takes_over ||
+                         (reported >= 0 && at(reported).admin_state != AdminState::in_service);
+    log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the {} is now: {}",
+           is_standby_cluster_ ? "standby leader" : "primary", text);
+    record(EventType::primary_changed, primary_, text, former_primary_);
+}
+
 // Returns true if NodeSnapshot::former_primary has changed.
 bool NodeTable::update_former_primary(int index, NodeFault fault) {
     Node &node = at(index);
     const bool is_standby = node.seen.outcome == CheckOutcome::answered && node.seen.in_recovery;
-    node.was_primary =
-        !is_standby && fault != NodeFault::same_server && (node.was_primary || index == lineage_.last_primary);
+    const bool has_written = fault == NodeFault::writable || (index == lineage_.last_primary && last_leader() < 0);
+    node.was_primary = !is_standby && fault != NodeFault::same_server && (node.was_primary || has_written);
     const bool is_former = recovers_ && node.was_primary && !node.removed && index != lineage_.last_primary;
     if (std::exchange(node.published.former_primary, is_former) == is_former) {
         return false;
@@ -539,7 +553,8 @@ bool NodeTable::update_former_primary(int index, NodeFault fault) {
 
 void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
     // Without a primary, a standby cannot start to fall behind, and its reported timeline may be older than its data.
-    const bool standby = node.server.role == NodeRole::standby && node.server.status == NodeStatus::up;
+    const bool standby = node.server.role == NodeRole::standby && node.server.status == NodeStatus::up &&
+                         node.published.id != id(primary_);
     const bool older = node.seen.timeline != 0 && node.seen.timeline < lineage_.history.timeline;
     node.has_received = node.has_received || (standby && node.seen.receiving);
     // A standby past its grace period stays behind until it receives WAL, even without a primary.
@@ -555,7 +570,9 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
         judge_primary(all, lineage_, lineage_.last_primary, primary_ >= 0).verdict == Judgement::valid;
     const bool may_choose = first_check_over_ || named_primary() >= 0 || configured_node_count() == 1 || is_trusted;
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
-    if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
+    if (is_standby_cluster_) {
+        choose_standby_leader(all);
+    } else if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         // A server that is promoted by hand beside the successor gets the same timeline number, with other WAL.
         const NodeNumber successor = lineage_.history.successor();
         const bool must_wait = names_node(successor) && is_held_for_promotion() && named_primary() < 0 &&
@@ -605,7 +622,8 @@ void NodeTable::find_diverged() {
         } else if (node.server.role == NodeRole::standby) {
             node.second_primary_since_us = 0;
             update_diverged(node);
-        } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides()) {
+        } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides() &&
+                   !is_standby_cluster_) {
             node.second_primary_since_us =
                 node.second_primary_since_us == 0 ? node.seen.last_check_us : node.second_primary_since_us;
             node.diverged = checked && present.last_check_us - present.last_duration_us > node.second_primary_since_us;
@@ -651,6 +669,11 @@ void NodeTable::end_probations() {
 NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int primary) const {
     const Node &node = at(index);
     const auto now = clock_();
+    if (is_standby_cluster_ && node.server.status == NodeStatus::up &&
+        !is_foreign(lineage_.history, all[index].history) &&
+        (node.server.role == NodeRole::primary || node.is_past_fork)) {
+        return node.is_past_fork ? NodeFault::past_fork : NodeFault::writable;
+    }
     if (index != primary && is_duplicate(index)) {
         return NodeFault::same_server;
     }
@@ -705,7 +728,7 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_check() const {
     if (!first_check_over_ && first_check_deadline_ != 0ns) {
         no_later_than(first_check_deadline_);
     }
-    if ((primary_ >= 0 && lineage_.history.lsn != 0) || !decides()) {
+    if ((primary_ >= 0 && lineage_.history.lsn != 0) || !decides() || is_standby_cluster_) {
         no_later_than(clock_() + kPositionPoll);
     }
     for (int i = 0; i < size(); i++) {

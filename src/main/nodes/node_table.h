@@ -132,6 +132,12 @@ class NodeTable {
     const GivenUpTail *given_up_tail(int index) const;
     // Makes a promoted node the primary, overriding earlier health checks. `former` is the old primary, or -1.
     void promote(int index, int former);
+    // In a standby cluster, promote() makes the node the standby leader. Call this first, with the site_key() of the
+    // servers at which the node was pointed.
+    void appoint_leader(uint64_t site);
+    // Called when the site has been told to follow, because its servers may then be rewound.
+    void forget_history();
+    int last_leader() const; // the standby leader, also while it is lost; -1 = none was set up
     // Called when the node has been rebuilt as a standby and restarted. Forgets its earlier losses and its probation.
     void recovered(int index);
 
@@ -234,6 +240,8 @@ class NodeTable {
         std::chrono::nanoseconds drain_deadline{0};    // deadline of the drain; 0 = no limit
         std::chrono::nanoseconds draining_since{0};
         std::chrono::nanoseconds unproven_since{0}; // see Judgement
+        std::chrono::nanoseconds changed_at{0};     // when an operation last rebuilt the server, or set its role
+        bool is_past_fork = false;                  // see failover/history.h
         bool removed = false;
         bool checked = false;
         bool was_primary = false;  // the node has been the primary, and has not answered as a standby since
@@ -292,6 +300,7 @@ class NodeTable {
     void update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
     void update_diverged(Node &node);
     void choose_primary(std::span<const ClusterNode> members);
+    void report_primary(int reported);
     void end_probations();
     void find_diverged();
     bool update_snapshot(int index, NodeStatus status, const std::string &reason, bool refuses_logins);
@@ -319,6 +328,14 @@ class NodeTable {
     std::string explain_unproven(int index) const;
     std::vector<int> nodes_with_more(std::span<const ClusterNode> members, int index) const;
 
+    // node_site.cpp
+    bool is_standby_cluster() const { return is_standby_cluster_; }
+    bool is_standby_leader(int index, NodeStatus status) const;
+    void choose_standby_leader(std::span<const ClusterNode> members);
+    ServerHistory history_in_files(int index) const;
+    void compare_with_other_site();
+    void mark_site();
+
     // node_promise.cpp
     void remember_standbys(const SavedNodes &known);
     void judge_standbys(bool are_unknown);
@@ -341,6 +358,7 @@ class NodeTable {
     bool has_unsaved_position_ = false; // a Node::stored_lsn has changed since then
     Urgency urgency_ = Urgency::none;
     bool promotes_ = false; // pgbalancer promotes standbys; otherwise another manager answers for the positions
+    bool is_standby_cluster_ = false;
     bool recovers_ = false; // no other manager makes a former primary a standby
     std::chrono::milliseconds startup_grace_{0};
     std::chrono::milliseconds max_probation_{0};

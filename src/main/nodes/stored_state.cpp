@@ -207,6 +207,7 @@ void read_history(const Json &stored, SavedNodes &cluster) {
     } else {
         cluster.history.writer = cluster.primary;
         cluster.history.generation = history.generation;
+        cluster.history.is_standby_site = history.is_standby_site;
     }
 }
 
@@ -258,6 +259,10 @@ void map_fields(JsonFields &fields, AcceptedHistory &history) {
     map_successor(fields, history);
     fields.list("given_up", history.given_up);
     fields.number("generation", history.generation);
+    fields.rare_flag("standby_site", history.is_standby_site);
+    if (!fields.writing() || history.followed_site != 0) {
+        fields.number("followed_site", history.followed_site);
+    }
 }
 
 void map_fields(JsonFields &fields, SavedNodes &cluster) {
@@ -477,13 +482,20 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
     note(stored, shared);
 }
 
-bool StateFile::sync(const SharedState &shared) {
-    for (const std::string &path : {path_, path_.substr(0, path_.rfind('/') + 1)}) {
+Status sync_file(const std::string &file) {
+    for (const std::string &path : {file, file.substr(0, file.rfind('/') + 1)}) {
         const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-        if (!failing_ && (!fd || fsync(fd.get()) != 0)) {
-            note(system_error("could not sync", path), shared);
-            written_.clear();
+        if (!fd || fsync(fd.get()) != 0) {
+            return system_error("could not sync", path);
         }
+    }
+    return Ok{};
+}
+
+bool StateFile::sync(const SharedState &shared) {
+    if (const Status synced = failing_ ? Ok{} : sync_file(path_); !synced) {
+        note(synced, shared);
+        written_.clear();
     }
     return !failing_;
 }

@@ -69,6 +69,9 @@ struct SavedState {
 std::string write_state(const SavedState &state);
 Result<SavedState> read_state(const std::string &text);
 
+// Waits until the file and its entry in the directory are on disk.
+Status sync_file(const std::string &file);
+
 class StateFile {
   public:
     static std::string path_in(const std::string &work_dir) {

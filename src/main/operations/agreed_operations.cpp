@@ -126,8 +126,8 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
         known.message.set(fmt::format("the outcome is not known here; operation {} has begun since", published.id));
         shared_.publish_operation(known);
     }
-    if (record_.promoted && !(same && before.promoted) && published.kind == OperationKind::restart && same) {
-        parts_.nodes.promote(published.node, published.old_primary); // the restarted primary accepts connections again
+    if (record_.promoted && !(same && before.promoted) && may_keep_node(published.kind) && same) {
+        parts_.nodes.promote(published.node, published.old_primary); // the node accepts connections in its role
     }
     if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
         published.state == OperationState::succeeded) {

@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "config/discovery.h"
+#include "config/other_site.h"
 #include "failover/commands.h"
 #include "failover/commit_holders.h"
 #include "failover/operation.h"
@@ -96,6 +97,7 @@ std::string ClusterOperations::why_mode_is_refused(const Config &next) const {
 
 NextCheck ClusterOperations::check() {
     watch_outage();
+    abandon_if_site_changed();
     if (stopped_) {
         return std::nullopt;
     }
@@ -124,8 +126,8 @@ NextCheck ClusterOperations::check() {
         // A new leader may have been cut off until now, so give the primary time to answer before a failover.
         due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
     }
-    if (running() && restarts_primary()) {
-        return std::nullopt; // check() runs again when the restart ends
+    if (running() && (restarts_primary() || recovers_from_other_site())) {
+        return std::nullopt; // check() runs again when the operation ends
     }
     const bool now = due && monotonic_now() >= *due;
     if (const NextCheck ends = await_interrupted_restart(now)) {
@@ -159,9 +161,12 @@ NextCheck ClusterOperations::check() {
     } else if (now) {
         begin_automatic(OperationKind::failover, -1, former_primary_);
     } else if (!due && shared_.primary_node() >= 0) {
-        const auto returned = check_auto_recovery();
+        const auto source = check_leaders_source();
+        const auto returned = !running() ? check_auto_recovery() : std::nullopt;
         const auto straggler = parts_.config.auto_failback && !running() ? check_rejoin() : std::nullopt;
-        return earliest(returned, straggler);
+        return earliest(source, earliest(returned, straggler));
+    } else if (!due && is_standby_cluster(parts_.config)) {
+        return check_auto_recovery();
     }
     return now ? std::nullopt : due;
 }
@@ -204,12 +209,13 @@ NextCheck ClusterOperations::check_rejoin() {
     std::vector<StandbyView> standbys(nodes.size());
     NodeObservation primary_seen;
     const uint32_t timeline = shared_.read_observation(primary, primary_seen) ? primary_seen.timeline : 0;
+    const std::vector<SiteServer> site = other_site(parts_.config);
     const bool has_second_primary = std::ranges::count(nodes, NodeFault::second_primary, &NodeSnapshot::fault) != 0;
     for (size_t i = 0; i < nodes.size(); i++) {
         NodeObservation seen;
         const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
-                          nodes[i].fault != NodeFault::other_cluster && parts_.config.backends[i].allow_to_failover &&
-                          static_cast<int>(i) != primary;
+                          nodes[i].fault != NodeFault::other_cluster && nodes[i].fault != NodeFault::past_fork &&
+                          parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             Answers answers = last_answers(shared_, static_cast<int>(i));
             // A standby without a source is meant to read an archive, unless it is the primary that was replaced.
@@ -224,6 +230,10 @@ NextCheck ClusterOperations::check_rejoin() {
             // A failover that was given up may have pointed the standby at its successor.
             standbys[i].is_disconnected |=
                 has_second_primary && !parts_.nodes.cascades(static_cast<int>(i)) && seen.timeline <= timeline;
+            // In a standby cluster, an idle standby may be a former leader that does not reach the other site.
+            standbys[i].is_disconnected |= !site.empty();
+            standbys[i].is_left_behind |=
+                std::ranges::count(site, SiteServer{std::string(seen.source.host.view()), seen.source.port}) != 0;
         }
     }
     rejoin_.forget(primary);
@@ -231,7 +241,7 @@ NextCheck ClusterOperations::check_rejoin() {
     if (decision.node >= 0) {
         const bool has_sender = standbys[decision.node].receiving;
         begin_automatic(OperationKind::recovery, decision.node, primary,
-                        has_sender ? parts_.nodes.left_behind_at(decision.node) : -1);
+                        has_sender && site.empty() ? parts_.nodes.left_behind_at(decision.node) : -1);
     }
     // Polled: no message announces new answers.
     constexpr auto kAnswersPoll = 2s;
@@ -240,10 +250,11 @@ NextCheck ClusterOperations::check_rejoin() {
                                                   : decision.check_at;
 }
 
-// Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a primary.
+// Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a source: the
+// primary, or the other site.
 std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
     const int primary = shared_.primary_node();
-    if (!parts_.config.auto_recovery || primary < 0) {
+    if (!parts_.config.auto_recovery || (primary < 0 && !is_standby_cluster(parts_.config))) {
         return {};
     }
     const std::vector<BackendConfig> &backends = parts_.config.backends;
@@ -253,15 +264,21 @@ std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
         RecoveryCandidate &node = nodes.emplace_back(RecoveryCandidate{.status = published.status});
         NodeObservation seen;
         if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == CheckOutcome::answered) {
+            const bool is_past_fork = published.fault == NodeFault::past_fork;
             node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
-            node.may_be_changed = backends[index].allow_to_failover && backends[primary].allow_to_failover &&
+            node.may_be_changed = backends[index].allow_to_failover &&
+                                  (primary < 0 ? is_past_fork : backends[primary].allow_to_failover) &&
                                   published.fault != NodeFault::same_server;
             node.obstacle = parts_.nodes.why_not_overwritten(static_cast<int>(index));
-            node.has_diverged = published.fault == NodeFault::diverged;
+            node.has_diverged = published.fault == NodeFault::diverged || is_past_fork;
             const GivenUpTail *tail = parts_.nodes.given_up_tail(static_cast<int>(index));
             const bool spares_all =
                 tail == nullptr || (parts_.config.auto_recovery_lossless && !tail->is_unacknowledged);
             node.given_up_us = spares_all ? kNothingGivenUp : tail->time_us;
+            if (is_past_fork) {
+                node.given_up_us =
+                    parts_.config.auto_recovery_lossless ? kNothingGivenUp : published.last_status_change_us;
+            }
         }
     }
     return nodes;
@@ -307,6 +324,8 @@ void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_pr
 NextCheck ClusterOperations::failover_due() {
     if (shared_.primary_node() >= 0) {
         former_primary_ = shared_.primary_node();
+    } else if (parts_.nodes.lineage().history.is_standby_site) {
+        former_primary_ = is_standby_cluster(parts_.config) ? parts_.nodes.last_leader() : -1;
     } else if (former_primary_ >= 0) {
         former_primary_ = parts_.nodes.present_index(former_primary_);
     }
@@ -317,23 +336,27 @@ NextCheck ClusterOperations::failover_due() {
     const bool switchover_interrupted =
         operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
     const Lineage &lineage = parts_.nodes.lineage();
+    const bool follows = is_standby_cluster(parts_.config);
     const bool was_ever_known = has_known_primary(lineage.history, lineage.last_primary);
     const PrimaryView view = view_primary(snapshots(), parts_.config.backends,
                                           {.primary = shared_.primary_node(),
                                            .former = former_primary_,
                                            .switchover_interrupted = switchover_interrupted,
-                                           .was_ever_known = was_ever_known});
-    const bool is_guarded = !was_ever_known && view.standby && parts_.nodes.first_check_over() && !running() &&
-                            std::ranges::count(snapshots(), NodeRole::primary, &NodeSnapshot::role) == 0;
+                                           .was_ever_known = was_ever_known,
+                                           .is_standby_cluster = follows});
+    const bool is_guarded = !was_ever_known && !follows && view.standby && parts_.nodes.first_check_over() &&
+                            !running() && std::ranges::count(snapshots(), NodeRole::primary, &NodeSnapshot::role) == 0;
     if (!std::exchange(lacks_first_primary_, is_guarded) && is_guarded) {
         log_at(LogLevel::warning, "no failover: {}", kPrimaryNeverKnown);
     }
-    const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
+    const bool alone =
+        view.condition == PrimaryCondition::down && !view.standby && !(running() && (restarts_primary() || follows));
     if (!std::exchange(no_candidate_, alone) && alone && decides() && !shared_.in_maintenance()) {
-        log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
+        log_at(LogLevel::error, "no failover: {}",
+               follows ? "no node can be the standby leader" : "the primary is lost, and no standby can be promoted");
     }
     const auto confirm_time = former_primary_ < 0
-                                  ? parts_.config.failover_confirm_time
+                                  ? (follows ? 0ms : parts_.config.failover_confirm_time)
                                   : confirm_time_of(parts_.config, parts_.nodes.last_check(former_primary_));
     const bool waits = view.condition == PrimaryCondition::down && view.standby && !running() &&
                        !shared_.in_maintenance() && confirm_time > parts_.config.failover_confirm_time;
@@ -352,12 +375,14 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
     if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
         return managed_elsewhere(config);
     }
+    const bool has_primary_to_stop =
+        !is_standby_cluster(config) && (kind != OperationKind::follow || parts_.nodes.primary() >= 0);
     switch (kind) {
     case OperationKind::failover:
     case OperationKind::takeover: return {};
     case OperationKind::follow:
     case OperationKind::switchover:
-        return config.demote_command.empty() && !config.switchover_via_sql && !force
+        return config.demote_command.empty() && !config.switchover_via_sql && !force && has_primary_to_stop
                    ? fmt::format("pgbalancer cannot stop the primary: set demote_command or switchover_via_sql{}",
                                  command_hint("demote", "%a"))
                    : "";
@@ -381,7 +406,8 @@ Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
     }
     if (node >= 0) {
         if (node == primary) {
-            return refuse("the node is already the primary");
+            return refuse(
+                fmt::format("the node is already the {}", shared_.has_standby_leader() ? "standby leader" : "primary"));
         }
         const NodeSnapshot wanted = snapshots()[node];
         const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[node]);
@@ -402,7 +428,9 @@ Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
         }
         return begin(OperationKind::failover, node, former_primary_,
                      {.force = force,
-                      .loss = loss_by_promotion(shared_, parts_.nodes, parts_.config, node, force),
+                      .loss = is_standby_cluster(parts_.config)
+                                  ? ""
+                                  : loss_by_promotion(shared_, parts_.nodes, parts_.config, node, force),
                       .asks_first = consent.asks_first});
     }
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
@@ -438,7 +466,8 @@ Operations::StartResult ClusterOperations::begin_recovery(int node, Consent cons
     if (std::string missing = missing_settings(OperationKind::recovery, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
-    if (primary < 0 || node == primary) {
+    // In a standby cluster, the other site is then the source.
+    if ((primary < 0 || node == primary) && !is_standby_cluster(parts_.config)) {
         return refuse(primary < 0 ? "there is no primary to recover from"
                                   : "cannot recover the node: it is the primary");
     }
@@ -575,8 +604,14 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
             cascading.push_back(node);
         }
     }
+    Config config = parts_.config;
+    other_site_ = options.other_site;
+    config.standby_cluster = other_site_.empty() ? config.standby_cluster : other_site_;
+    operation_site_ = site_key(config);
+    site_change_ = 0;
+    runs_in_standby_cluster_ = is_standby_cluster(parts_.config);
     const auto context = [&]() -> OperationContext {
-        return {.config = parts_.config,
+        return {.config = config,
                 .shared = &shared_,
                 .control = std::move(ends->child_end),
                 .operation = operation,
@@ -590,7 +625,8 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .given_up_us = options.given_up_us,
                 .left_behind_at = options.left_behind_at,
                 .cascading = cascading,
-                .hands_over = options.hands_over};
+                .hands_over = options.hands_over,
+                .is_automatic = operation.kind == OperationKind::follow && other_site_.empty()};
     };
     ChildSpec spec;
     spec.role = "operation";
@@ -633,12 +669,11 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         shared_.publish_operation(operation_);
         update_record(report.step == OperationStep::hold);
         break;
-    case OperationStep::promoting:
+    case OperationStep::promoting: on_promoting(report); break;
+    case OperationStep::following:
         request_ = report;
-        parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
-        answer_request();
+        answer_later();
         break;
-    case OperationStep::following: break;
     case OperationStep::promoted:
         on_promoted(report.node);
         take_step(report.step);
@@ -654,6 +689,15 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
 }
 
 // ---- The end of an operation ----
+
+// Ends the channel, so the process stops at the nearest defined state. reap() publishes `why` as the outcome.
+void ClusterOperations::fail_running(std::string_view why) {
+    outcome_ =
+        OperationReportBody{.id = operation_.id, .step = OperationStep::failed, .percent = 0, .node = -1, .text = {}};
+    shortened(why, sizeof outcome_->text - 1).copy(outcome_->text, sizeof outcome_->text - 1);
+    request_.reset();
+    abandon();
+}
 
 void ClusterOperations::finish(OperationState state, std::string_view outcome) {
     const auto canceled = std::exchange(canceled_, std::nullopt);

@@ -4,7 +4,7 @@
 // This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
 // node state, holds and history. failover_policy decides whether a failover is due, and hold_policy what is held.
 // operation_holds.cpp has the holds, promises and canceling. agreed_operations.cpp has the watchdog's part.
-// Supervisor only.
+// site_operations.cpp changes the site's role. Supervisor only.
 //
 // While an operation runs, its process holds a lock on work_dir. If the process outlives its supervisor, it brings the
 // cluster to a defined state by itself, and the next supervisor can run no operation until then.
@@ -78,6 +78,10 @@ class Operations {
         bool terminate = false; // see OperationContext
     };
     virtual StartResult restart(const Restart &asked) = 0;
+    // Gives a standby cluster a primary. `force` allows that while the other site's primary answers.
+    virtual StartResult take_over_site(Consent consent) = 0;
+    // Makes this site a standby cluster. `servers` is the new value of standby_cluster.
+    virtual StartResult follow_site(std::string_view servers, Consent consent) = 0;
     // Cancels the operation with this number (0 = the running one), or gives up the promotion that it has left
     // unfinished; see decide_cancel(). If the result is `begun`, poll cancel_outcome() with its `id`.
     virtual StartResult cancel(uint64_t id, bool force) = 0;
@@ -111,6 +115,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         ProcessTitle &title;
         const Config &config;        // the current configuration, also after a reload
         ChildWatch *watch = nullptr; // see ChildSpec
+        // Applies `name = value` lines as a request does, and syncs them to disk.
+        std::function<Status(const std::string &)> configure = {};
         // For tests: if set, it gets each operation instead of a new process, and returns the number for reap().
         std::function<pid_t(OperationContext)> launch = {};
     };
@@ -122,6 +128,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     StartResult hand_over(int node) override;
     StartResult recover(int node, Consent consent) override { return begin_recovery(node, consent, 0); }
     StartResult restart(const Restart &asked) override;
+    StartResult take_over_site(Consent consent) override;
+    StartResult follow_site(std::string_view servers, Consent consent) override;
     StartResult cancel(uint64_t id, bool force) override;
     StartResult cancel_outcome(uint64_t id) const override;
     // Returns why a reload must not remove this node now, or "" if it may.
@@ -195,7 +203,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         int left_behind_at = -1;
         std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
         bool asks_first = false;
-        bool hands_over = false; // see OperationContext
+        bool hands_over = false;     // see OperationContext
+        std::string other_site = {}; // the value of standby_cluster that a requested `follow` sets
     };
     std::string why_recovery_yields(OperationKind kind, int node, const Options &options) const;
     StartResult begin_recovery(int node, Consent consent, int64_t given_up_us);
@@ -203,6 +212,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Status start(const Options &options);
     Result<pid_t> fork_operation(const Operation &operation, const Options &options);
     void on_report(const OperationReportBody &report);
+    void fail_running(std::string_view why);
     void finish(OperationState state, std::string_view outcome);
 
     // Holds and canceling
@@ -218,10 +228,20 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
 
     // The promotion. NodeTable owns its record.
     const Promotion &promotion() const { return parts_.nodes.promotion(); }
+    void on_promoting(const OperationReportBody &report);
+    bool may_promote(int node);
     void answer_request();
+    void answer_later();
     void on_promoted(int node);
     bool follow_promise();
     void resume_promotion();
+
+    // The site's role
+    NextCheck check_leaders_source();
+    bool recovers_from_other_site() const;
+    void abandon_if_site_changed();
+    bool set_other_site(const std::string &servers);
+    bool may_follow();
 
     // With other pgbalancers
     bool decides() const;
@@ -250,6 +270,12 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     };
     std::optional<Cancellation> canceled_; // set once the running operation has been asked to stop
     AgreedOperation record_;               // also kept without other pgbalancers, because it has the operation's hold
+
+    std::string other_site_;                  // the running operation's Options::other_site
+    uint64_t operation_site_ = 0;             // site_key() of its configuration
+    bool runs_in_standby_cluster_ = false;    // what it assumes now
+    uint64_t site_change_ = 0;                // see WatchdogClient::note_change(); 0 = it has made none
+    std::chrono::nanoseconds repoints_at_{0}; // earliest time of the next attempt of check_leaders_source()
 
     WatchdogClient *watchdog_ = nullptr;
     uint64_t agreed_holds_ = 0; // a hold ends only after agreement, when all pgbalancers know the primary

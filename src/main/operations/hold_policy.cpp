@@ -11,9 +11,9 @@ namespace pgbalancer {
 namespace {
 
 uint64_t hold_reason(OperationKind kind) {
-    return kind == OperationKind::switchover ? kHoldSwitchover
-           : kind == OperationKind::restart  ? kHoldRestart
-                                             : kHoldFailover;
+    return kind == OperationKind::switchover || kind == OperationKind::follow ? kHoldSwitchover
+           : kind == OperationKind::restart                                   ? kHoldRestart
+                                                                              : kHoldFailover;
 }
 
 } // namespace
@@ -58,7 +58,7 @@ std::string why_promise_forbids(const Promotion &promotion, OperationKind kind, 
 }
 
 void apply_step(AgreedOperation &record, OperationStep step) {
-    if (step != OperationStep::progress && step != OperationStep::promoting) {
+    if (step != OperationStep::progress && step != OperationStep::promoting && step != OperationStep::following) {
         record.hold = step == OperationStep::hold ? hold_reason(record.published.kind) : 0;
     }
 }

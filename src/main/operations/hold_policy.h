@@ -30,8 +30,14 @@ NodeNumber add_missing_node(std::vector<SavedNode> &nodes, SavedNode missing);
 
 // ---- The record ----
 
+// Returns true if the operation may change which node has the primary's place, or that node's role.
 inline bool is_promotion(OperationKind kind) {
-    return kind == OperationKind::failover || kind == OperationKind::switchover;
+    return kind != OperationKind::recovery && kind != OperationKind::restart;
+}
+
+// Returns true if the operation's step `promoted` may name the node that already has the primary's place.
+inline bool may_keep_node(OperationKind kind) {
+    return kind == OperationKind::restart || kind == OperationKind::takeover || kind == OperationKind::follow;
 }
 
 // Returns why an operation on `node` (none = not chosen yet) may not begin because of a promise, or "" if it may.

@@ -2,6 +2,7 @@
 // of a promise, the operations' part in a promotion, and canceling.
 #include "common/clock.h"
 #include "common/log.h"
+#include "config/other_site.h"
 #include "main/operations/cluster_operations.h"
 #include "main/requests/watchdog_client.h"
 #include "shm/names.h"
@@ -136,26 +137,58 @@ void ClusterOperations::note_missing(MissingNodes missing) {
 
 // ---- The promotion ----
 
-// Permits the operation's process to promote a node once that choice would survive a crash. A single pgbalancer saves
-// it. Several agree on a promise, after all have stopped writing to the old primary. Polls until then.
+void ClusterOperations::on_promoting(const OperationReportBody &report) {
+    if (operation_.kind == OperationKind::takeover && record_.hold == 0) {
+        take_step(OperationStep::hold);
+    }
+    request_ = report;
+    parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
+    if (is_standby_cluster(parts_.config)) {
+        answer_later();
+    } else {
+        answer_request();
+    }
+}
+
+// Returns true once the choice of the node would survive a crash. A single pgbalancer saves it. Several agree on a
+// promise, after all have stopped writing to the old primary. A takeover's reset of standby_cluster is part of that
+// agreement, so the next leader finds both or neither.
+bool ClusterOperations::may_promote(int node) {
+    if (watchdog_ == nullptr ? parts_.nodes.must_be_saved() : !shared_.peers_comply()) {
+        return false;
+    }
+    if (is_standby_cluster(parts_.config) && operation_.kind != OperationKind::takeover) {
+        fail_running("no standby is promoted in a standby cluster");
+        return false;
+    }
+    if (is_standby_cluster(parts_.config) && !set_other_site("")) {
+        return false;
+    }
+    if (watchdog_ == nullptr) {
+        return true;
+    }
+    parts_.nodes.note_promotion(
+        {PromotionEvent::promised, {.node = parts_.nodes.id(node), .operation = operation_.id}});
+    return watchdog_->promised_node() == node && watchdog_->leads();
+}
+
+// Permits the step that the operation's process has asked for, or polls until it may.
 void ClusterOperations::answer_request() {
     if (!request_ || !link_) {
         return;
     }
-    const int node = request_->node;
-    const bool all_hold = watchdog_ != nullptr && shared_.peers_comply();
-    if (all_hold) {
-        parts_.nodes.note_promotion(
-            {PromotionEvent::promised, {.node = parts_.nodes.id(node), .operation = operation_.id}});
-    }
-    if (watchdog_ == nullptr ? !parts_.nodes.must_be_saved()
-                             : all_hold && watchdog_->promised_node() == node && watchdog_->leads()) {
+    if (request_->step == OperationStep::following ? may_follow() : may_promote(request_->node)) {
         if (!link_->send(ControlType::proceed)) {
             log_at(LogLevel::error, "could not send a message to the operation's process");
         }
         request_.reset();
         return;
     }
+    answer_later();
+}
+
+// A refusal closes the channel, which must not happen while one of its messages is handled.
+void ClusterOperations::answer_later() {
     request_timer_.arm<&ClusterOperations::answer_request>(parts_.loop, kPromotionWait, this);
 }
 
@@ -168,9 +201,13 @@ void ClusterOperations::on_promoted(int node) {
     }
     operation_.node = former_primary_ = node;
     record_.promoted = watchdog_ != nullptr;
+    if (!is_restart && is_standby_cluster(parts_.config)) {
+        parts_.nodes.appoint_leader(operation_site_);
+    }
     // A restarted primary needs no agreement. It must count as up at once: the last health check may have found it
     // down, which would start a failover as soon as the restart ends.
-    const bool needs_agreement = watchdog_ != nullptr && !(is_restart && node == parts_.nodes.agreed_primary());
+    const bool needs_agreement =
+        watchdog_ != nullptr && !(may_keep_node(operation_.kind) && node == parts_.nodes.agreed_primary());
     if (!is_restart || (needs_agreement && !promotion().is_promised())) {
         parts_.nodes.note_promotion({PromotionEvent::promoted, {.node = parts_.nodes.id(node)}});
     }
@@ -184,6 +221,9 @@ bool ClusterOperations::follow_promise() {
     if (!promotion().is_promised() || running()) {
         // A single pgbalancer keeps watching the old primary, because it fails over if that is lost again.
         return promotion().is_promised() && watchdog_ != nullptr;
+    }
+    if (is_standby_cluster(parts_.config)) {
+        parts_.nodes.note_promotion({PromotionEvent::given_up});
     }
     const int node = parts_.nodes.find_id(promotion().node);
     const bool is_lost = watchdog_ != nullptr && node >= 0 && snapshots()[node].status == NodeStatus::down &&
@@ -301,6 +341,9 @@ Operations::StartResult ClusterOperations::cancel_outcome(uint64_t id) const {
 std::string ClusterOperations::cluster_state() const {
     if (const HoldOwner owner = hold_owner(); !owner.text.view().empty()) {
         return fmt::format("writes are held: {}", owner.text.view());
+    }
+    if (is_standby_cluster(parts_.config) || parts_.nodes.lineage().history.is_standby_site) {
+        return "this site takes no writes until \"bctl site take-over\" succeeds";
     }
     if (const int primary = shared_.primary_node(); primary >= 0) {
         return fmt::format("node {} is the primary{}", parts_.nodes.id(primary),

@@ -49,7 +49,12 @@ bool is_about_node(RequestKind kind) {
 
 // These requests may cancel a running recovery, and are tried again when that has ended.
 bool may_cancel_recovery(RequestKind kind) {
-    return kind == RequestKind::promote || kind == RequestKind::recover || kind == RequestKind::hand_over;
+    return kind == RequestKind::promote || kind == RequestKind::recover || kind == RequestKind::hand_over ||
+           kind == RequestKind::take_over;
+}
+
+Operations::Consent consent_of(const RequestBody &request) {
+    return {.force = request.force, .terminate = request.terminate, .asks_first = request.asks_first};
 }
 
 // Checks the body's size and its bool fields. Copying a byte other than 0 or 1 into a bool is undefined behaviour.
@@ -215,6 +220,8 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody
     case RequestKind::show_maintenance: return Outcome{.message = maintenance_text(shared_)};
     case RequestKind::unschedule: return save_schedules(scheduler_.remove(request.schedule));
     case RequestKind::cancel_operation: return cancel(request, from);
+    case RequestKind::take_over: return begin_or_wait(request, from, monotonic_now() + kCancelTimeout);
+    case RequestKind::follow_site: return follow_site(request, text);
     case RequestKind::reload:
     case RequestKind::set:
     case RequestKind::configure: return reload(request, text, from);
@@ -343,10 +350,10 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.at_us != 0 && (request.kind == RequestKind::promote || request.kind == RequestKind::restart)) {
         return save_schedules(scheduler_.add(request));
     }
-    const Operations::Consent consent{
-        .force = request.force, .terminate = request.terminate, .asks_first = request.asks_first};
+    const Operations::Consent consent = consent_of(request);
     const Operations::StartResult begun =
         request.kind == RequestKind::promote     ? operations_.promote(request.node, consent)
+        : request.kind == RequestKind::take_over ? operations_.take_over_site(consent)
         : request.kind == RequestKind::hand_over ? operations_.hand_over(request.node)
         : request.kind == RequestKind::recover   ? operations_.recover(request.node, consent)
                                                  : operations_.restart({.node = request.node,
@@ -354,6 +361,19 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
                                                                         .conditions = request.conditions,
                                                                         .timeout = std::chrono::seconds(request.seconds),
                                                                         .terminate = request.terminate});
+    return store_start(begun);
+}
+
+RequestHandler::Outcome RequestHandler::follow_site(const RequestBody &request, const UniqueFd &text) {
+    const Result<std::string> servers = read_sealed_text(text);
+    if (!servers) {
+        return invalid(servers.error().message);
+    }
+    const Outcome outcome = store_start(operations_.follow_site(*servers, consent_of(request)));
+    return outcome.code == AnswerCode::incomplete ? conflict(outcome.message + "; try again") : outcome;
+}
+
+RequestHandler::Outcome RequestHandler::store_start(const Operations::StartResult &begun) {
     if (begun.code == AnswerCode::begun) {
         service_.on_nodes_changed(); // stores the operation before its number is told
     }

@@ -174,6 +174,8 @@ class RequestHandler {
     std::optional<Outcome> begin_or_wait(const RequestBody &request, Requester &from,
                                          std::chrono::nanoseconds deadline);
     Outcome begin(const RequestBody &request);
+    Outcome follow_site(const RequestBody &request, const UniqueFd &text);
+    Outcome store_start(const Operations::StartResult &begun);
     std::optional<Outcome> cancel(RequestBody request, Requester &from);
     Outcome with_stop_warnings(Outcome outcome, int node) const;
     Outcome with_storage_warning(Outcome outcome) const;

@@ -37,6 +37,8 @@ bool concerns_all(const Event &event) {
     case EventType::switchover:
     case EventType::recovery:
     case EventType::restart:
+    case EventType::takeover:
+    case EventType::follow:
     case EventType::paused:
     case EventType::resumed:
     case EventType::maintenance_began:

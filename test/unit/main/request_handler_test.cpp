@@ -22,6 +22,8 @@ struct StubOperations final : Operations {
     StartResult hand_over(int) override { return {}; }
     StartResult recover(int, Consent) override { return {}; }
     StartResult restart(const Restart &) override { return {}; }
+    StartResult take_over_site(Consent) override { return {}; }
+    StartResult follow_site(std::string_view, Consent) override { return {}; }
     StartResult cancel(uint64_t, bool) override { return {}; }
     StartResult cancel_outcome(uint64_t) const override { return {}; }
     bool runs_recovery() const override { return false; }
