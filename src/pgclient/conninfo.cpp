@@ -209,6 +209,7 @@ Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerA
     std::vector<ConninfoOption> changed{{"host", primary.host}, {"port", std::to_string(primary.port)}};
     for (const auto &[keyword, value] : *options) {
         const bool replaced = keyword == "host" || keyword == "hostaddr" || keyword == "port" ||
+                              (keyword == "target_session_attrs" && value == "read-write") ||
                               (keyword == "application_name" && !application_name.empty());
         if (!replaced) {
             changed.push_back({keyword, value});

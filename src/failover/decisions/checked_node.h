@@ -3,6 +3,7 @@
 #pragma once
 
 #include "common/text.h"
+#include "config/other_site.h"
 #include "failover/conditions.h"
 
 #include <string>
@@ -35,6 +36,9 @@ class CheckedNode {
         return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
                reported_role(asked().answers) != NodeRole::standby;
     }
+    // A site that is about to follow another one still has its primary.
+    bool in_standby_cluster() const { return is_standby_cluster(cluster.config) && !primary().is_primary(); }
+    bool is_standby_leader() const { return node == cluster.primary && is_standby() && in_standby_cluster(); }
     // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
     // answers.
     CheckedNode primary() const { return {cluster, cluster.primary}; }

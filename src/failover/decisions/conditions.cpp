@@ -25,6 +25,7 @@ struct Condition {
     bool needs_superuser = false;
     bool needs_monitor = false; // only a superuser or a member of pg_monitor is asked
     bool costly = false;        // if true, the health process asks only every five minutes, and a failover never asks
+    bool needs_primary = false; // the row makes no sense in a standby cluster
     unsigned hinders = 0;
     bool warning = false;
     std::optional<WaitCause> danger = {};
@@ -274,18 +275,27 @@ constexpr Condition kConditions[] = {
      .needs_superuser = true},
     // A standby connects to a new primary only when it has replayed all its WAL.
     {.name = "delayed", .query = "current_setting('recovery_min_apply_delay')::interval > '10 s'"},
-    {.name = "commits_after_failover", .hinders = kHindersWritesAfterFailover, .problem = commits_wait_after_failover},
+    {.name = "commits_after_failover",
+     .needs_primary = true,
+     .hinders = kHindersWritesAfterFailover,
+     .problem = commits_wait_after_failover},
     {.name = "commits_after_switchover",
+     .needs_primary = true,
      .hinders = kHindersSwitchoverTo,
      .problem = commits_wait_after_switchover,
      .hint = kSynchronousHint},
     {.name = "stays_synchronous",
+     .needs_primary = true,
      .hinders = kHindersPromotion,
      .warning = true,
      .problem = becomes_asynchronous,
      .hint = kSynchronousHint},
-    {.name = "lists_primary", .hinders = kHindersPromotion, .warning = true, .problem = omits_primary},
-    {.name = "unlisted_name", .hinders = kHindersConfirming, .problem = has_unlisted_name},
+    {.name = "lists_primary",
+     .needs_primary = true,
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = omits_primary},
+    {.name = "unlisted_name", .needs_primary = true, .hinders = kHindersConfirming, .problem = has_unlisted_name},
     {.name = "shared_name",
      .hinders = kHindersConfirming,
      .warning = true,
@@ -519,6 +529,7 @@ constexpr Condition kConditions[] = {
     {.name = "awaits_no_slot",
      .query = "current_setting('synchronized_standby_slots', true) = '' "
               "AND EXISTS (SELECT FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true')",
+     .needs_primary = true,
      .hinders = kHindersFailoverTo,
      .warning = true,
      .problem = consumers_get_ahead,
@@ -709,7 +720,7 @@ ClusterAnswers last_answers(const SharedState &shared, const Config &config) {
                              (seen.outcome == CheckOutcome::answered || seen.outcome == CheckOutcome::alive);
         cluster.nodes.push_back(
             {.present = answers && (snapshot.status == NodeStatus::up || is_taken_out(snapshot.status)),
-             .role = snapshot.role,
+             .role = snapshot.standby_leader ? NodeRole::standby : snapshot.role,
              .answers = last_answers(shared, node)});
     }
     return cluster;
@@ -721,7 +732,8 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
         const CheckedNode subject(cluster, node);
         const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
         for (const Condition &condition : kConditions) {
-            const unsigned hinders = condition.hinders & possible;
+            const unsigned hinders =
+                condition.needs_primary && subject.in_standby_cluster() ? 0 : condition.hinders & possible;
             const auto danger = subject.asked().present ? condition.danger : std::nullopt;
             if (const std::string message = hinders == 0 && !danger ? std::string() : condition.problem(subject);
                 !message.empty()) {

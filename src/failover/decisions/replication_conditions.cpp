@@ -388,7 +388,7 @@ bool keeps_no_wal(const CheckedNode &node) {
 
 // Returns true if the standby has neither a slot nor an archive, and streams from a server that keeps no WAL.
 bool would_lose_wal(const CheckedNode &standby) {
-    if (!standby.is_standby() || standby.answer("slot_or_archive") != "false") {
+    if (!standby.is_standby() || standby.is_standby_leader() || standby.answer("slot_or_archive") != "false") {
         return false;
     }
     const auto sends = [](const CheckedNode &node) { return !node.answer("sender_names").empty(); };
@@ -492,7 +492,7 @@ std::string other_user_of_slot(const SharedState &shared, int node) {
 
 // Filling and empty slots are one problem, so that the log does not call it resolved when a slot exceeds the limit.
 std::string slots_lose_wal(const CheckedNode &subject) {
-    if (!subject.is_primary()) {
+    if (!subject.is_primary() && !subject.is_standby_leader()) {
         return {};
     }
     const SharedState *shared = subject.cluster.shared;

@@ -1,5 +1,6 @@
 #include "failover/successor.h"
 
+#include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "shm/names.h"
 
@@ -511,7 +512,8 @@ NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),
             .refuses_logins = snapshot.refuses_logins,
-            .diverged = snapshot.fault == NodeFault::diverged || snapshot.fault == NodeFault::once_diverged,
+            .diverged = snapshot.fault == NodeFault::diverged || snapshot.fault == NodeFault::once_diverged ||
+                        snapshot.fault == NodeFault::past_fork,
             .missed_wal = snapshot.missed_wal,
             .former_lsn = snapshot.former_lsn};
 }
@@ -579,7 +581,7 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node) {
 
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     NodeFacts facts = node_facts(node, current_snapshot(shared, node), config.backends[static_cast<size_t>(node)]);
-    const CommitHolders holders = commit_holders(shared);
+    const CommitHolders holders = is_standby_cluster(config) ? CommitHolders() : commit_holders(shared);
     facts.maybe_synchronous = holders.is_unknown;
     facts.synchronous = holders.nodes[node];
     facts.wrote_last = holders.needs_proof && node == shared.former_primary() && facts.role == NodeRole::standby;
@@ -599,8 +601,11 @@ void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_
 }
 
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary) {
-    // The supervisor takes the primary's position into the record only once a second.
     AcceptedHistory accepted = shared.accepted_history();
+    if (is_standby_cluster(config)) { // a new standby leader loses no commit, and needs no right to promote
+        return {.old_primary = old_primary, .accepted = accepted, .by_command = true};
+    }
+    // The supervisor takes the primary's position into the record only once a second.
     if (const PrimaryPosition last = shared.primary_position();
         last.node == shared.former_primary() && last.timeline == accepted.timeline) {
         add_position(accepted, last.lsn);

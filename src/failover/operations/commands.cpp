@@ -26,6 +26,14 @@ std::string member_of(const Config &config, const BackendConfig &node) {
     return node.member == config.pgbalancer_node_id ? "local" : std::to_string(node.member);
 }
 
+// Returns the name under which `node` streams from `primary`.
+std::string name_at(const BackendConfig *node, const BackendConfig *primary) {
+    if (node == nullptr) {
+        return {};
+    }
+    return primary == nullptr || names_node(primary->id) ? node->application_name : std::string(kStandbyLeaderName);
+}
+
 // Prefix of the environment variable that carries a placeholder's value. The placeholder's letter is appended.
 constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
@@ -37,7 +45,7 @@ ShellCommand expand_command(std::string_view command, const CommandNodes &nodes,
         {'h', host_of(nodes.node)},
         {'p', port_of(nodes.node)},
         {'D', directory_of(nodes.node)},
-        {'A', nodes.node == nullptr ? "" : nodes.node->application_name},
+        {'A', name_at(nodes.node, nodes.new_primary)},
         {'m', number_of(nodes.new_primary)},
         {'H', host_of(nodes.new_primary)},
         {'r', port_of(nodes.new_primary)},
@@ -110,6 +118,15 @@ ServerAddress replication_address(const BackendConfig &server) {
             .port = static_cast<uint16_t>(server.replication_port != 0 ? server.replication_port : server.port)};
 }
 
+BackendConfig other_site_backend(const Config &config, const std::string &host, uint16_t port) {
+    BackendConfig server = config.backends.front(); // for its TLS and TCP settings
+    server.id = kNoNodeNumber;
+    server.hostname = server.replication_hostname = host;
+    server.replication_port = server.port = port;
+    server.data_directory.clear();
+    return server;
+}
+
 EnvironmentVariables command_environment(const Config &config, const CommandSubject &subject) {
     const ServerLogin admin = admin_login(config);
     const BackendConfig *node = subject.node;
@@ -125,14 +142,14 @@ EnvironmentVariables command_environment(const Config &config, const CommandSubj
             {"PGBALANCER_REPLICATION_PASSWORD", config.replication_password},
             {"PGBALANCER_STANDBY_CONNINFO", subject.standby_conninfo},
             {"PGBALANCER_NODE_NUMBER", node == nullptr ? "" : number_of(node)},
-            {"PGBALANCER_NODE_NAME", node == nullptr ? "" : node->application_name},
+            {"PGBALANCER_NODE_NAME", name_at(node, primary)},
             {"PGBALANCER_NODE_HOST", host_of(node)},
             {"PGBALANCER_NODE_PORT", port_of(node)},
             {"PGBALANCER_NODE_LISTEN_PORT", node == nullptr ? "" : std::to_string(listen_port)},
             {"PGBALANCER_NODE_DIRECTORY", directory_of(node)},
             {"PGBALANCER_NODE_MEMBER", node == nullptr ? "" : member_of(config, *node)},
             {"PGBALANCER_CONFIG_FILE", config.source_path},
-            {"PGBALANCER_PRIMARY_NUMBER", primary == nullptr ? "" : number_of(primary)},
+            {"PGBALANCER_PRIMARY_NUMBER", primary == nullptr || !names_node(primary->id) ? "" : number_of(primary)},
             {"PGBALANCER_PRIMARY_HOST", primary == nullptr ? "" : replication_address(*primary).host},
             {"PGBALANCER_PRIMARY_PORT", primary == nullptr ? "" : std::to_string(replication_address(*primary).port)},
             {"PGBALANCER_PRIMARY_DIRECTORY", directory_of(primary)},
@@ -146,6 +163,13 @@ bool runs_server_command(const std::string &command) { return command.find("pgba
 std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword) {
     const auto found = std::ranges::find(options, keyword, &ConninfoOption::keyword);
     return found == options.end() ? "" : found->value;
+}
+
+void set_option(std::vector<ConninfoOption> &options, const std::string &keyword, const std::string &value) {
+    std::erase_if(options, [&](const ConninfoOption &option) { return option.keyword == keyword; });
+    if (!value.empty()) {
+        options.push_back({.keyword = keyword, .value = value});
+    }
 }
 
 bool may_copy_conninfo(const Config &config, const std::string &conninfo) {

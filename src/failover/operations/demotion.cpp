@@ -1,6 +1,7 @@
 // demotion.cpp: the old primary's part of a switchover. See Demotion in steps.h.
 #include "common/log.h"
 #include "common/text.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 #include "ipc/operation_hints.h"
 #include "pgclient/server_text.h"
@@ -190,6 +191,14 @@ Demotion::Demotion(RunningOperation &op, int primary, int successor)
               : op.config.switchover_via_sql      ? StopMethod::sql
                                                   : StopMethod::none) {}
 
+Result<std::vector<std::string>> Demotion::run_command(std::string_view action, std::function<void()> on_tick) {
+    if (successor_ != kOtherSite) {
+        return op_.run_demote_command(primary_, op_.backend(successor_), action, std::move(on_tick));
+    }
+    const SiteServer first = other_site(op_.config).front();
+    return op_.run_demote_command(primary_, other_site_backend(op_.config, first.host, first.port), action);
+}
+
 Status Demotion::prepare() {
     if (method_ == StopMethod::none) {
         return Ok{};
@@ -201,6 +210,10 @@ Status Demotion::prepare() {
     }
     if (Status fits = op_.force ? Ok{} : check_standby_limits(op_, primary_); !fits) {
         return fits;
+    }
+    if (successor_ == kOtherSite) {
+        const Status cleared = clear_recovery_targets(op_, primary_);
+        return cleared ? point_at_other_site(op_, primary_) : cleared;
     }
     const auto login = replication_login(op_, primary_, successor_);
     if (!login) {
@@ -291,7 +304,7 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
     }
     const auto began = monotonic_now();
     bool ready = false;
-    const auto lines = op_.run_demote_command(successor_, "stop", [&] {
+    const auto lines = run_command("stop", [&] {
         if (!ready && monotonic_now() - began >= kPromoteEarlyAfter && successor_has_all_wal()) {
             ready = true;
             successor_is_ready();
@@ -359,6 +372,9 @@ Result<std::string> Demotion::stop_until_boot() {
 // Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
 // cannot come from an earlier shutdown, because an online checkpoint followed prepare().
 bool Demotion::successor_has_all_wal() {
+    if (successor_ == kOtherSite) {
+        return false; // that site may admit no SQL
+    }
     const auto position =
         op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')");
     const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
@@ -391,7 +407,7 @@ Demotion::Role Demotion::query_role() {
 
 Status Demotion::start() {
     if (method_ == StopMethod::command) {
-        if (const auto ended = op_.run_demote_command(successor_, "start"); !ended) {
+        if (const auto ended = run_command("start"); !ended) {
             return ended.error();
         }
     }
@@ -400,15 +416,16 @@ Status Demotion::start() {
     const auto over = [&] {
         const Role role = query_role();
         came_back_as_primary_ = role == Role::primary;
-        receives = role == Role::standby && receives_from(op_, primary_, successor_);
-        return receives || came_back_as_primary_ || op_.is_lost(successor_);
+        receives = role == Role::standby && (successor_ == kOtherSite || receives_from(op_, primary_, successor_));
+        return receives || came_back_as_primary_ || (successor_ != kOtherSite && op_.is_lost(successor_));
     };
     (void)op_.await(over, kStreamTime, kDemotionPoll);
     if (came_back_as_primary_) {
         return stop_second_primary();
     }
     if (!receives) {
-        return make_error("{} is not streaming from the new primary; see that node's log", op_.name(primary_));
+        return make_error("{} is not {}; see that node's log", op_.name(primary_),
+                          successor_ == kOtherSite ? "running as a standby" : "streaming from the new primary");
     }
     return Ok{};
 }
@@ -417,7 +434,7 @@ Status Demotion::start() {
 Error Demotion::stop_second_primary() {
     const std::string fact = fmt::format("{} has come back as a primary instead of a standby", op_.name(primary_));
     log_at(LogLevel::error, "{}: two servers accept writes", fact);
-    const bool stopped = method_ == StopMethod::command && op_.run_demote_command(successor_, "stop");
+    const bool stopped = method_ == StopMethod::command && run_command("stop");
     return Error{
         fact + (stopped ? ", and was stopped; recover the node" : "; stop that server at once, then recover the node")};
 }
@@ -435,7 +452,7 @@ Status Demotion::resume() {
     }
     const auto timeout = op_.config.failover_command_timeout;
     if (method_ == StopMethod::command) {
-        if (const auto ended = op_.run_demote_command(successor_, "resume"); !ended) {
+        if (const auto ended = run_command("resume"); !ended) {
             return ended.error();
         }
     }

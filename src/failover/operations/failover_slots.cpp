@@ -1,6 +1,7 @@
 // failover_slots.cpp: keeps logical failover slots usable when the primary changes.
 #include "common/log.h"
 #include "common/text.h"
+#include "config/other_site.h"
 #include "failover/decisions/awaited_slots_policy.h"
 #include "failover/node_slots.h"
 #include "failover/operations/steps.h"
@@ -305,6 +306,8 @@ class FailoverSlots {
 
 } // namespace
 
-Status keep_failover_slots(RunningOperation &op, int rebuilt) { return FailoverSlots(op, rebuilt).run(); }
+Status keep_failover_slots(RunningOperation &op, int rebuilt) {
+    return is_standby_cluster(op.config) ? Ok{} : FailoverSlots(op, rebuilt).run();
+}
 
 } // namespace pgbalancer

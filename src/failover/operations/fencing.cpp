@@ -230,7 +230,7 @@ void resume_unreachable_primary(RunningOperation &op, int successor) {
     if (!op.leads()) {
         return;
     }
-    if (const auto resumed = op.run_demote_command(successor, "resume"); !resumed) {
+    if (const auto resumed = op.run_demote_command(op.lost_primary, op.backend(successor), "resume"); !resumed) {
         log_at(LogLevel::error, "{}: {}", op.name(op.lost_primary), resumed.error().message);
     }
 }

@@ -5,7 +5,9 @@
 #include "failover/commands.h"
 #include "failover/commit_holders.h"
 #include "failover/node_slots.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
+#include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"
 
 namespace pgbalancer {
@@ -24,14 +26,6 @@ Result<ConninfoOptions> conninfo_at(RunningOperation &op, int node) {
         return make_error("{}: {}", op.name(node), options.error().message);
     }
     return options;
-}
-
-// An empty value removes the option.
-void set_option(ConninfoOptions &options, const std::string &keyword, const std::string &value) {
-    std::erase_if(options, [&](const ConninfoOption &option) { return option.keyword == keyword; });
-    if (!value.empty()) {
-        options.push_back({.keyword = keyword, .value = value});
-    }
 }
 
 // For rounds, which must not change a server once an operation has begun. `what` is for the log.
@@ -172,8 +166,13 @@ Status follow_by_command(RunningOperation &op, int node, int new_primary) {
     return ended ? Status(Ok{}) : ended.error();
 }
 
-// Returns the timeline that the primary writes, or 0 if the query fails.
+// Returns the timeline that the primary writes or a standby leader receives, or 0 if the query fails.
 uint32_t timeline_of(RunningOperation &op, int primary) {
+    if (is_standby_cluster(op.config)) {
+        const auto rows = op.query(primary, kServerStatusQuery);
+        const auto status = rows && rows->size() == 1 ? parse_server_status(rows->front()) : std::nullopt;
+        return status ? status->timeline : 0;
+    }
     // The first eight hexadecimal digits of a WAL file's name are its timeline.
     const auto row = op.query_row(
         primary, "SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8)");
@@ -290,12 +289,15 @@ Result<std::string> follow_over_sql(RunningOperation &op, int node, int new_prim
     if (!login) {
         return login.error();
     }
+    // A former standby leader gets back its name and its slot within this site.
+    const bool was_leader = names_other_site(op.config, conninfo);
     const auto redirected =
-        redirect_conninfo(*login, *address, conninfo.empty() ? op.backend(node).application_name : "");
+        redirect_conninfo(*login, *address, conninfo.empty() || was_leader ? op.backend(node).application_name : "");
     if (!redirected) {
         return make_error("{}: {}", op.name(node), redirected.error().message);
     }
-    const std::string slot = provide_slot(op, node, new_primary, row->back(), HoldWal::now);
+    const std::string name = was_leader ? node_slot_on(op, node, new_primary) : row->back();
+    const std::string slot = provide_slot(op, node, new_primary, name, HoldWal::now);
     const Status set = set_primary(op, node, *redirected, slot);
     return set ? redirected : set.error();
 }

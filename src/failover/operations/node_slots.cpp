@@ -3,6 +3,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/conditions.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 
 #include <algorithm>
@@ -12,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-// One row for each node slot, or one row without a slot.
+// One row for each node slot and each slot of another site, or one row without a slot.
 constexpr std::string_view kNodeSlotsQuery =
     "SELECT s.system_identifier, pg_is_in_recovery(), current_setting('max_slot_wal_keep_size') <> '-1', "
     "current_setting('primary_slot_name'), "
@@ -20,7 +21,7 @@ constexpr std::string_view kNodeSlotsQuery =
     "c.checkpoint_lsn - '0/0', c.redo_lsn - '0/0', "
     "r.slot_name, r.active, r.restart_lsn - '0/0', r.wal_status = 'lost', coalesce(r.xmin, r.catalog_xmin) IS NOT NULL "
     "FROM pg_control_system() s CROSS JOIN pg_control_checkpoint() c LEFT JOIN pg_replication_slots r "
-    "ON r.slot_type = 'physical' AND starts_with(r.slot_name, '{}')";
+    "ON r.slot_type = 'physical' AND (starts_with(r.slot_name, '{}') OR starts_with(r.slot_name, '{}'))";
 constexpr size_t kNodeSlotsColumns = 12;
 
 struct NodeSlot {
@@ -80,7 +81,7 @@ class NodeSlots {
                 if (!slot.active && !wanted.contains(name)) {
                     drop(server, name);
                 }
-                any_left = true;
+                any_left = any_left || name.starts_with(kNodeSlotPrefix);
             }
             for (const auto &[name, lsn] : wanted) {
                 keep(server, name, server.has_limit ? lsn : 0);
@@ -96,20 +97,21 @@ class NodeSlots {
     // Finds the primary and its standbys. Returns false without the primary.
     bool ask_servers() {
         const std::vector<int> nodes = reachable_nodes(op_, op_.operation.node);
-        const auto statement = [](int) { return fmt::format(kNodeSlotsQuery, kNodeSlotPrefix); };
+        const auto statement = [](int) { return fmt::format(kNodeSlotsQuery, kNodeSlotPrefix, kSiteSlotName); };
         for (const ServerQuery &query : op_.query_nodes(nodes, statement, kStatementTime)) {
             if (query.answer && !query.answer->empty() && query.answer->front().size() == kNodeSlotsColumns) {
                 SlotServer server = read_slot_server(query.node, *query.answer);
                 if (op_.snapshot(query.node).status == NodeStatus::quarantined) {
                     server.received_lsn = 0; // it may be a position in another history
                 }
-                if (servers_.empty() ? !server.standby : server.standby && server.cluster == primary().cluster) {
+                const bool leads = server.standby == is_standby_cluster(op_.config);
+                if (servers_.empty() ? leads : server.standby && server.cluster == primary().cluster) {
                     servers_.push_back(std::move(server));
                 }
             }
             if (servers_.empty()) {
                 log_at(error_level_, "use_slots: {}: {}", op_.name(query.node),
-                       query.answer ? "the server is not a primary" : query.answer.error().message);
+                       query.answer ? "the server has changed its role" : query.answer.error().message);
                 return false;
             }
         }
@@ -129,6 +131,11 @@ class NodeSlots {
             const auto slot = primary().slots.find(name);
             const uint64_t needed = server != servers_.end() ? needed_by(*server) : 0;
             wanted[name] = needed == 0 && is_on_ && slot != primary().slots.end() ? slot->second.lsn : needed;
+        }
+        for (const auto &[name, slot] : primary().slots) {
+            if (is_on_ && !primary().standby && name.starts_with(kSiteSlotName)) {
+                wanted[name] = slot.lsn;
+            }
         }
         return wanted;
     }
@@ -173,6 +180,9 @@ class NodeSlots {
 
     // Sets primary_slot_name. A slot that the operator has chosen stays. A base backup copies another node's slot name.
     void assign(const SlotServer &server) {
+        if (&server == &primary() && server.standby) {
+            return; // see keep_site_slot()
+        }
         const std::string own = node_slot_name(op_.backend(server.node));
         const std::string name = is_on_ && primary().slots.contains(own) ? own : "";
         const bool is_ours = server.uses.starts_with(kNodeSlotPrefix) ||
@@ -253,6 +263,10 @@ SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_
     SlotRound result = has_slots ? NodeSlots(op, error_level).run() : SlotRound::removed;
     if (const Status kept = has_slots ? keep_failover_slots(op) : Ok{}; !kept) {
         log_at(error_level, "use_slots: {}", kept.error().message);
+        result = SlotRound::failed;
+    }
+    if (const Status kept = is_standby_cluster(op.config) ? keep_site_slot(op, op.operation.node) : Ok{}; !kept) {
+        log_at(error_level, "the standby leader has no replication slot at the other site: {}", kept.error().message);
         result = SlotRound::failed;
     }
     for (const int node : standbys_to_name(last_answers(op.shared, op.config))) {

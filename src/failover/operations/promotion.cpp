@@ -406,7 +406,8 @@ class PromotionWait {
 // Tells the supervisor which node is promoted next. Returns false if the promotion is not permitted. A single
 // pgbalancer's switchover may return to the old primary even without a supervisor.
 bool announce_promotion(RunningOperation &op, int node) {
-    return op.reporter.await_permission(node) || (!op.needs_permission && node == op.operation.old_primary);
+    const bool goes_back = node == op.operation.old_primary && op.operation.kind != OperationKind::takeover;
+    return op.reporter.await_permission(node) || (!op.needs_permission && goes_back);
 }
 
 // Returns whether the standby has a request to promote, or nullopt if it does not say. A standby removes the file

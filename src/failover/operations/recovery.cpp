@@ -1,5 +1,7 @@
-// recovery.cpp: makes a server a standby of the current primary again, with recovery_command if necessary.
+// recovery.cpp: makes a server a standby of the current primary again, with recovery_command if necessary. In
+// a standby cluster, the source is the standby leader, and the leader's source is the other site's primary.
 #include "failover/node_slots.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 
 #include "common/log.h"
@@ -26,12 +28,23 @@ constexpr const char *kConfiguredSlot =
 
 class Recovery {
   public:
-    explicit Recovery(RunningOperation &op) : op_(op), node_(op.operation.node), primary_(op.operation.old_primary) {}
+    // For the arguments, see recover_node().
+    Recovery(RunningOperation &op, int node, int primary, bool has_diverged, std::string &remarks)
+        : op_(op), node_(node), primary_(primary), has_diverged_(has_diverged), saved_wal_(remarks) {}
+
+    int run_for_leader() {
+        const bool streams = !has_diverged_ && !await_streaming(op_, node_, 0ms) && point_at_other_site(op_, node_) &&
+                             await_streaming(op_, node_, kNewWalTime);
+        if (const Status made = streams ? Ok{} : rebuild(); !made) {
+            return op_.reporter.fail(made.error().message + saved_wal_);
+        }
+        return op_.reporter.succeed(fmt::format("{} streams from the other site{}", op_.name(node_), saved_wal_));
+    }
 
     int run() {
         // A standby that still points to a former primary only needs redirecting. With force, a standby that already
         // streams, or cannot follow, is rebuilt.
-        const bool cannot_follow = op_.force && op_.snapshot(node_).fault == NodeFault::diverged;
+        const bool cannot_follow = op_.force && has_diverged_;
         if (!cannot_follow && !receives_from(op_, node_, primary_)) {
             op_.reporter.progress(0, fmt::format("pointing {} to {}", op_.name(node_), op_.name(primary_)));
             const Cascading cascading = op_.left_behind_at >= 0 ? Cascading::kept : Cascading::ended;
@@ -51,21 +64,46 @@ class Recovery {
         return made ? finish() : op_.reporter.fail(made.error().message + saved_wal_);
     }
 
-  private:
     Status rebuild() {
-        const std::string &command = op_.config.recovery_command;
         const std::vector<Problem> problems = survey_conditions(op_, std::span(&node_, 1));
         if (const std::string obstacle = obstacle_of(problems, node_, kHindersRecovery); !obstacle.empty()) {
             return make_error("not recovered: {}", obstacle);
         }
+        // An automatic `follow` spares nothing, because a standby cluster has acknowledged no commit.
+        const bool spares_commits = op_.given_up_us != 0 && op_.operation.kind == OperationKind::recovery;
+        const Result<std::string> given_up_at = spares_commits ? on_server_clock(op_.given_up_us) : std::string();
+        const Result<BackendConfig> source = !given_up_at    ? given_up_at.error()
+                                             : primary_ >= 0 ? prepare_primary()
+                                                             : find_other_source();
+        if (!source) {
+            return source.error();
+        }
+        const auto ended = op_.run({.parameter = "recovery_command",
+                                    .text = op_.config.recovery_command,
+                                    .nodes = {.node = &op_.backend(node_), .new_primary = &*source},
+                                    .timeout = op_.config.recovery_timeout,
+                                    .outlives_supervisor = false,
+                                    .standby_conninfo = conninfo_to_copy(),
+                                    .given_up_at = *given_up_at,
+                                    .diverged = has_diverged_,
+                                    .on_line = [this](std::string_view line) { note_saved_wal(line); }});
+        if (primary_ < 0) {
+            return ended ? await_other_site() : ended.error();
+        }
+        Status receives = ended ? await_stream() : Status(ended.error());
+        if (slot_ != startup_slot_) {
+            drop_unused_slot(op_, primary_, startup_slot_);
+        }
+        return receives;
+    }
+
+  private:
+    Result<BackendConfig> prepare_primary() {
+        const std::string &command = op_.config.recovery_command;
         const auto address = op_.address_for(node_, primary_);
         const bool uses_address = command.find("%H") != std::string::npos || runs_server_command(command);
         if (!address && uses_address) { // the command would copy the server from itself
             return address.error();
-        }
-        const Result<std::string> given_up_at = op_.given_up_us == 0 ? std::string() : on_server_clock(op_.given_up_us);
-        if (!given_up_at) {
-            return given_up_at.error();
         }
         // Logical consumers must not wait for this node while it is copied.
         if (const Status kept = keeps_node_slots(op_.config) ? keep_failover_slots(op_, node_) : Ok{}; !kept) {
@@ -74,24 +112,34 @@ class Recovery {
         // pg_rewind reads the timeline from the primary's control file. After a promotion, only the next checkpoint
         // updates that file.
         if (Status done = op_.execute(primary_, "CHECKPOINT", op_.config.failover_command_timeout); !done) {
-            return done;
+            return done.error();
         }
         op_.reporter.progress(0, fmt::format("recovering {} from {}", op_.name(node_), op_.name(primary_)));
         note_slot();
-        const BackendConfig source = op_.as_source(primary_);
-        const auto ended = op_.run({.parameter = "recovery_command",
-                                    .text = command,
-                                    .nodes = {.node = &op_.backend(node_), .new_primary = &source},
-                                    .timeout = op_.config.recovery_timeout,
-                                    .outlives_supervisor = false,
-                                    .standby_conninfo = conninfo_to_copy(),
-                                    .given_up_at = *given_up_at,
-                                    .on_line = [this](std::string_view line) { note_saved_wal(line); }});
-        Status receives = ended ? await_stream() : Status(ended.error());
-        if (slot_ != startup_slot_) {
-            drop_unused_slot(op_, primary_, startup_slot_);
+        return op_.as_source(primary_);
+    }
+
+    Result<BackendConfig> find_other_source() {
+        const std::vector<OtherServer> servers = survey_other_site(op_);
+        const OtherServer *primary = find_other_primary(servers);
+        if (primary == nullptr) {
+            return Error{"no primary of the other site accepts a replication connection from pgbalancer"};
         }
-        return receives;
+        op_.reporter.progress(0, fmt::format("recovering {} from {}", op_.name(node_), primary->name()));
+        return other_site_backend(op_.config, primary->address.host, primary->address.port);
+    }
+
+    // The command has pointed the node at one server. It gets all servers of the other site as soon as it answers.
+    Status await_other_site() {
+        op_.reporter.progress(99, fmt::format("waiting for {} to stream from the other site", op_.name(node_)));
+        const auto is_pointed = [this] { return point_at_other_site(op_, node_) || op_.reporter.must_stop(); };
+        if (op_.await(is_pointed, kRecoveredStreamTime, kRecoveryPoll) &&
+            await_streaming(op_, node_, kRecoveredStreamTime)) {
+            return Ok{};
+        }
+        return op_.reporter.must_stop()
+                   ? Error{kStoppedEarly}
+                   : make_error("{} is not streaming from the other site; see that node's log", op_.name(node_));
     }
 
     // Keeps pgbalancer-server's warning about lost commits for the outcome, because an operator may not read the log.
@@ -107,7 +155,7 @@ class Recovery {
         if (time_us == kNothingGivenUp) {
             return std::string("1970-01-01 00:00:00.000000");
         }
-        const int asked = op_.query_row(node_, "SELECT 1") ? node_ : primary_;
+        const int asked = primary_ < 0 || op_.query_row(node_, "SELECT 1") ? node_ : primary_;
         const auto row =
             op_.query_row(asked, fmt::format("SELECT pg_catalog.to_char(pg_catalog.now() AT TIME ZONE 'UTC' - "
                                              "{} * interval '1 microsecond', 'YYYY-MM-DD HH24:MI:SS.US')",
@@ -144,7 +192,9 @@ class Recovery {
         if (row && (row->front() == "t" || !row->back().empty())) {
             slot_ = row->back();
         }
-        if (const auto copied = slot_name(op_, primary_)) {
+        if (is_standby_cluster(op_.config)) {
+            slot_ = points_at_other_site(op_, node_) ? std::string() : slot_; // a leader's slot is at the other site
+        } else if (const auto copied = slot_name(op_, primary_)) {
             startup_slot_ = provide_slot(op_, node_, primary_, *copied, HoldWal::when_used);
         }
     }
@@ -159,7 +209,7 @@ class Recovery {
             }
             slot_ = row->front().empty() ? startup_slot_ : row->front();
         }
-        if (slot_->empty() || slot_->starts_with(kNodeSlotPrefix)) {
+        if (slot_->empty() || slot_->starts_with(kNodeSlotPrefix) || is_site_slot(op_.config, *slot_)) {
             slot_ = node_slot_on(op_, node_, primary_);
         }
         slot_ = provide_slot(op_, node_, primary_, *slot_, HoldWal::now);
@@ -184,6 +234,9 @@ class Recovery {
     }
 
     void generate_wal() {
+        if (is_standby_cluster(op_.config)) {
+            return;
+        }
         (void)op_.execute(primary_, "SELECT pg_catalog.set_config('synchronous_commit', 'local', true), "
                                     "pg_catalog.pg_logical_emit_message(true, 'pgbalancer', '')");
     }
@@ -197,7 +250,7 @@ class Recovery {
     }
 
     int finish() {
-        if (!receives_new_wal()) {
+        if (!is_standby_cluster(op_.config) && !receives_new_wal()) {
             return op_.reporter.fail(fmt::format(
                 "{} receives no new WAL: on its machine, check whether the address of {} leads to another server{}",
                 op_.name(node_), op_.name(primary_), saved_wal_));
@@ -209,14 +262,26 @@ class Recovery {
 
     RunningOperation &op_;
     int node_;
-    int primary_;
+    int primary_; // -1 = the other site's primary
+    bool has_diverged_;
     std::optional<std::string> slot_; // the slot that the node must use; nullopt until it is known
     std::string startup_slot_;        // the slot created on the primary so that the rebuilt node can start
-    std::string saved_wal_;           // appended to the outcome; see note_saved_wal()
+    std::string &saved_wal_;          // appended to the outcome; see note_saved_wal()
 };
 
 } // namespace
 
-int run_recovery(RunningOperation &op) { return Recovery(op).run(); }
+int run_recovery(RunningOperation &op) {
+    const int node = op.operation.node;
+    const int primary = op.operation.old_primary == node ? -1 : op.operation.old_primary;
+    const NodeFault fault = op.snapshot(node).fault;
+    std::string remarks;
+    Recovery recovery(op, node, primary, fault == NodeFault::diverged || fault == NodeFault::past_fork, remarks);
+    return primary < 0 ? recovery.run_for_leader() : recovery.run();
+}
+
+Status recover_node(RunningOperation &op, int node, int primary, bool has_diverged, std::string &remarks) {
+    return Recovery(op, node, primary, has_diverged, remarks).rebuild();
+}
 
 } // namespace pgbalancer

@@ -2,6 +2,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/node_slots.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 
 #include <algorithm>
@@ -90,10 +91,11 @@ Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int s
     if (!own) {
         return own.error();
     }
-    if (std::string kept = node_slot_on(op, primary, successor); own->front().empty() && !kept.empty()) {
-        return kept;
+    if (!own->front().empty() && !is_site_slot(op.config, own->front())) {
+        return own->front();
     }
-    return own->front().empty() ? slot_name(op, successor) : Result<std::string>(own->front());
+    const std::string kept = node_slot_on(op, primary, successor);
+    return kept.empty() ? slot_name(op, successor) : Result<std::string>(kept);
 }
 
 std::string provide_slot(RunningOperation &op, int node, int source, const std::string &name, HoldWal hold) {
@@ -146,7 +148,7 @@ void clean_up_slots(RunningOperation &op, int primary) {
             kSlotsTime);
         for (const auto &slot : idle ? *idle : Rows()) {
             const std::string &name = slot[0];
-            if (keeps_node_slots(op.config) && name.starts_with(kNodeSlotPrefix)) {
+            if (keeps_node_slots(op.config) && (name.starts_with(kNodeSlotPrefix) || name.starts_with(kSiteSlotName))) {
                 continue;
             }
             if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {

@@ -3,6 +3,7 @@
 #include "common/log.h"
 #include "common/network.h"
 #include "common/text.h"
+#include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 
 #include <poll.h>
@@ -42,8 +43,8 @@ int Reporter::fail(std::string_view why) {
     return 1;
 }
 
-bool Reporter::await_permission(int node) {
-    report(OperationStep::promoting, percent_, node, {});
+bool Reporter::await_answer(OperationStep step, int node) {
+    report(step, percent_, node, {});
     // A canceled switchover needs permission too, to promote the old primary again.
     while (!permitted_ && !supervisor_gone_) {
         surroundings_.await_input(control_.fd());
@@ -143,7 +144,7 @@ RunningOperation::RunningOperation(OperationContext &context, Surroundings &surr
       force(context.force), terminate(context.terminate), system_identifier(context.system_identifier),
       restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
       given_up_us(context.given_up_us), left_behind_at(context.left_behind_at), cascading(context.cascading),
-      hands_over(context.hands_over), lost_primary(find_lost_primary(context)) {}
+      hands_over(context.hands_over), is_automatic(context.is_automatic), lost_primary(find_lost_primary(context)) {}
 
 bool RunningOperation::await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
                              std::chrono::milliseconds interval) {
@@ -246,15 +247,13 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
     log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
     const bool stops_anyway =
-        operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
-    const bool diverged =
-        operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
+        operation.kind == OperationKind::failover || (force && command.parameter != "recovery_command");
     EnvironmentVariables environment = command_environment(config, {.node = command.nodes.node,
                                                                     .primary = command.nodes.new_primary,
                                                                     .system_identifier = system_identifier,
                                                                     .standby_conninfo = command.standby_conninfo,
                                                                     .listen_port = number_or_zero<int>(answers["port"]),
-                                                                    .diverged = diverged,
+                                                                    .diverged = command.diverged,
                                                                     .force = stops_anyway,
                                                                     .given_up_at = command.given_up_at});
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
@@ -290,12 +289,12 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
     return lines;
 }
 
-Result<std::vector<std::string>> RunningOperation::run_demote_command(int successor, std::string_view action,
+Result<std::vector<std::string>> RunningOperation::run_demote_command(int primary, const BackendConfig &successor,
+                                                                      std::string_view action,
                                                                       std::function<void()> on_tick) {
-    const BackendConfig &primary = backend(lost_primary);
     return run({.parameter = "demote_command",
                 .text = config.demote_command,
-                .nodes = {.node = &primary, .new_primary = &backend(successor), .old_primary = &primary},
+                .nodes = {.node = &backend(primary), .new_primary = &successor, .old_primary = &backend(primary)},
                 .action = action,
                 .timeout = config.failover_command_timeout,
                 .on_tick = std::move(on_tick)});
@@ -331,13 +330,15 @@ int run_operation(OperationContext &context, Surroundings &surroundings) {
     if (!context.obstacle.empty()) {
         return op.reporter.fail(context.obstacle);
     }
+    // A failover that resumes a promotion completes a takeover.
+    const bool changes_leader = is_standby_cluster(op.config) && !op.resumes;
     switch (context.operation.kind) {
-    case OperationKind::failover: return run_failover(op);
-    case OperationKind::switchover: return run_switchover(op);
+    case OperationKind::failover: return changes_leader ? run_leader_change(op) : run_failover(op);
+    case OperationKind::switchover: return changes_leader ? run_leader_change(op) : run_switchover(op);
     case OperationKind::recovery: return run_recovery(op);
     case OperationKind::restart: return run_restart(op);
-    case OperationKind::takeover:
-    case OperationKind::follow: break;
+    case OperationKind::takeover: return run_takeover(op);
+    case OperationKind::follow: return run_follow_site(op);
     }
     return op.reporter.fail("unknown kind of operation");
 }

@@ -44,7 +44,9 @@ class Reporter {
     // Asks for permission to promote `node`, and blocks. Returns true when the supervisor has saved that intent, or the
     // other pgbalancers have agreed on it. Returns false if the supervisor has exited or abandoned the operation, for
     // example after losing the leadership.
-    bool await_permission(int node);
+    bool await_permission(int node) { return await_answer(OperationStep::promoting, node); }
+    // Likewise asks the supervisor to store the operation's value of standby_cluster.
+    bool await_following() { return await_answer(OperationStep::following, -1); }
     void release() { report(OperationStep::release, percent_, -1, {}); }
     // These report the operation's outcome, which also appears in the log. They return the process's exit code.
     int succeed(std::string_view outcome);
@@ -56,6 +58,7 @@ class Reporter {
     bool is_abandoned() { return must_stop() && supervisor_gone_; }
 
   private:
+    bool await_answer(OperationStep step, int node);
     void read_messages();
     void report(OperationStep step, int percent, int node, std::string_view text);
 
@@ -93,6 +96,7 @@ class RunningOperation {
     const int left_behind_at;
     const std::vector<int> cascading;
     const bool hands_over;
+    const bool is_automatic;
     // The primary that the operation replaces, or -1. Unlike operation.old_primary, it is also known if that server has
     // been down since pgbalancer started.
     const int lost_primary;
@@ -135,16 +139,17 @@ class RunningOperation {
         std::string_view action = {};
         std::chrono::milliseconds timeout{0}; // 0 means no limit
         bool outlives_supervisor = true;      // if true, the command may finish even after Reporter::must_stop()
-        std::string standby_conninfo = {};    // for this field and the next, see CommandSubject
+        std::string standby_conninfo = {};    // for this field and the next two, see CommandSubject
         std::string given_up_at = {};
+        bool diverged = false;
         std::function<void()> on_tick = {};                 // called about ten times a second while the command runs
         std::function<void(std::string_view)> on_line = {}; // called for each line of the output
     };
     // Runs the command and returns the last lines of its output. The output is also logged and reported as progress.
     Result<std::vector<std::string>> run(const Command &command);
-    // Runs demote_command on the old primary.
-    Result<std::vector<std::string>> run_demote_command(int successor, std::string_view action,
-                                                        std::function<void()> on_tick = {});
+    // Runs demote_command on the old primary, which is to follow `successor`.
+    Result<std::vector<std::string>> run_demote_command(int primary, const BackendConfig &successor,
+                                                        std::string_view action, std::function<void()> on_tick = {});
 
     void pause(std::chrono::nanoseconds time) { surroundings.pause(time); }
     // Polls `done` until it returns true. Returns false after `timeout`. The interval starts at `interval` and grows by

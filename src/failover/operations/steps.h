@@ -22,6 +22,12 @@ int run_switchover(RunningOperation &op);
 int run_recovery(RunningOperation &op);
 int run_restart(RunningOperation &op);
 
+// ---- recovery.cpp ----
+
+// Rebuilds the node with recovery_command, as a standby of the node `primary`, or of the other site's primary if that
+// is -1. Appends the command's warnings about saved WAL to `remarks`, each after "; ".
+Status recover_node(RunningOperation &op, int node, int primary, bool has_diverged, std::string &remarks);
+
 // ---- restart.cpp ----
 
 // Fails if the server's files set a limit, such as max_connections, below the value with which the primary runs. The
@@ -81,6 +87,9 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
 // the next boot of its machine starts it.
 class Demotion {
   public:
+    // As the successor, this makes the primary a standby leader. start() then does not wait for WAL.
+    static constexpr int kOtherSite = -1;
+
     Demotion(RunningOperation &op, int primary, int successor);
 
     // Points the old primary's primary_conninfo to the successor, and clears its recovery targets. Neither change has
@@ -108,6 +117,7 @@ class Demotion {
     enum class StopMethod { none, command, sql, hand_over };
     enum class Role { unknown, primary, standby };
 
+    Result<std::vector<std::string>> run_command(std::string_view action, std::function<void()> on_tick = {});
     Status query_wal_layout();
     Result<std::string> flushed_position();
     Result<std::string> stop_by_command(const std::function<void()> &successor_is_ready);

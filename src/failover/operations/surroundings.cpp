@@ -2,8 +2,10 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
+#include "config/other_site.h"
 #include "failover/commands.h"
 #include "failover/successor.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <optional>
@@ -33,6 +35,9 @@ class ServerSession {
     static void query_in_parallel(std::span<ServerSession> sessions, std::span<ServerQuery> queries,
                                   std::chrono::milliseconds timeout, int control);
 
+    // Makes this a physical replication connection. Call it before the first statement.
+    void use_for_replication() { is_for_replication_ = true; }
+
     void close() {
         login_.close();
         connection_.close();
@@ -58,6 +63,7 @@ class ServerSession {
     SessionOptions options_;
     LoginRace login_;
     PgConnection connection_;
+    bool is_for_replication_ = false;
     Stage stage_ = Stage::idle;
     ServerQuery *query_ = nullptr;
 };
@@ -156,7 +162,9 @@ void ServerSession::read_password() {
 
 void ServerSession::log_in(std::string_view password) {
     const BlockingCall lookup; // without an address, libpq looks the name up
-    login_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {}, PQERRORS_DEFAULT);
+    std::vector<ConninfoOption> options = connect_options(target_, password, "pgbalancer operation", options_.text());
+    set_option(options, "replication", is_for_replication_ ? "true" : "");
+    login_.start(std::move(options), {}, is_for_replication_ ? PQERRORS_VERBOSE : PQERRORS_DEFAULT);
     stage_ = Stage::connecting;
 }
 
@@ -180,7 +188,7 @@ void ServerSession::continue_login() {
     if (is_open && !target_.addresses.empty()) {
         target_.addresses = PQhostaddr(connection_.get()); // the next login begins there
     }
-    if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
+    if (is_open ? !is_for_replication_ && options_.note_login(PQserverVersion(connection_.get()))
                 : options_.note_refusal(connection_.error())) {
         close(); // reconnect with the session options that suit this server
         begin(*query_);
@@ -240,7 +248,13 @@ void ServerSession::finish() {
 }
 
 void ServerSession::fail() {
-    query_->answer = Error{first_line(connection_.error())};
+    const std::string error = connection_.error();
+    if (is_for_replication_) { // 28P01: invalid_password
+        query_->answer = Error{.message = plain_refusal(first_line(error)),
+                               .sqlstate = connection_.needs_password() ? "28P01" : std::string(find_sqlstate(error))};
+    } else {
+        query_->answer = Error{first_line(error)};
+    }
     close();
     finish();
 }
@@ -248,7 +262,7 @@ void ServerSession::fail() {
 class RealSurroundings final : public Surroundings {
   public:
     explicit RealSurroundings(const OperationContext &context)
-        : commands_(context.commands),
+        : config_(context.config), commands_(context.commands),
           control_(context.operation.kind == OperationKind::recovery ? context.control.get() : -1) {
         for (int node = 0; node < std::ssize(context.config.backends); node++) {
             NodeObservation seen;
@@ -266,6 +280,16 @@ class RealSurroundings final : public Surroundings {
         std::vector<ServerSession> &sessions = std::this_thread::get_id() != main_thread_ ? thread_sessions_
                                                : names_database                           ? database_sessions_
                                                                                           : sessions_;
+        ServerSession::query_in_parallel(sessions, queries, timeout, control_);
+    }
+
+    void query_other_site(std::span<ServerQuery> queries, const ServerLogin &login,
+                          std::chrono::milliseconds timeout) override {
+        std::vector<ServerSession> sessions;
+        for (const SiteServer &server : other_site(config_)) {
+            sessions.emplace_back(other_site_backend(config_, server.host, server.port), "", login)
+                .use_for_replication();
+        }
         ServerSession::query_in_parallel(sessions, queries, timeout, control_);
     }
 
@@ -298,6 +322,7 @@ class RealSurroundings final : public Surroundings {
   private:
     // libpq's PG… variables are removed from this process, but passed to commands.
     const EnvironmentVariables environment_ = clear_libpq_environment();
+    const Config &config_;
     CommandRunner &commands_;
     const int control_; // the socket to the supervisor; -1 unless the operation is a recovery
     std::vector<ServerSession> sessions_;

@@ -37,6 +37,10 @@ class Surroundings {
     // After a timeout or a lost connection the answer is an error without a SQLSTATE, and the statement may have run or
     // not.
     virtual void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) = 0;
+    // Likewise for replication commands, each over a new connection. `node` is an index in other_site(). A server that
+    // refuses the login answers with a SQLSTATE.
+    virtual void query_other_site(std::span<ServerQuery> queries, const ServerLogin &login,
+                                  std::chrono::milliseconds timeout) = 0;
     virtual Status run(CommandSpec command) = 0; // see CommandRunner
     // Waits at least this long, as measured by common/clock.h.
     virtual void pause(std::chrono::nanoseconds time) = 0;

@@ -69,6 +69,13 @@ struct CommandSubject {
     std::string given_up_at = {};
 };
 
+// The application_name of a standby leader. Under its node's name, it could pass for a synchronous standby of the other
+// site.
+inline constexpr std::string_view kStandbyLeaderName = "standby_cluster";
+
+// Returns a server of the other site in the form of a node, without a number and without a data directory.
+BackendConfig other_site_backend(const Config &config, const std::string &host, uint16_t port);
+
 // Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
 EnvironmentVariables command_environment(const Config &config, const CommandSubject &subject);
 
@@ -83,6 +90,8 @@ bool runs_server_command(const std::string &command);
 bool may_copy_conninfo(const Config &config, const std::string &conninfo);
 // Returns the value of the option, or an empty text if it is not set.
 std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword);
+// An empty value removes the option.
+void set_option(std::vector<ConninfoOption> &options, const std::string &keyword, const std::string &value);
 
 // ---- The values of recovery_command, demote_command and restart_command that run pgbalancer-server ----
 

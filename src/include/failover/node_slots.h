@@ -21,6 +21,9 @@
 namespace pgbalancer {
 
 inline constexpr std::string_view kNodeSlotPrefix = "pgbalancer_node_";
+// The slot through which another site's standby leader streams. A round copies each slot whose name begins like this
+// from the primary to the standbys, so that a failover keeps the WAL for that site too.
+inline constexpr std::string_view kSiteSlotName = "pgbalancer_site";
 
 inline std::string node_slot_name(const BackendConfig &node) { return std::string(kNodeSlotPrefix) + to_text(node.id); }
 

@@ -31,8 +31,8 @@ Result<std::vector<ConninfoOption>> parse_conninfo(const std::string &conninfo);
 // Formats options as a connection string in the keyword form.
 std::string format_conninfo(const std::vector<ConninfoOption> &options);
 
-// Returns `conninfo` with the host and port of `primary`; hostaddr is removed, and other options are kept. A non-empty
-// `application_name` replaces the one in `conninfo`.
+// Returns `conninfo` with the host and port of `primary`. It loses hostaddr, and target_session_attrs=read-write,
+// because the new server may be a standby. A non-empty `application_name` replaces the one in `conninfo`.
 Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerAddress &primary,
                                       const std::string &application_name = {});
 

@@ -159,6 +159,12 @@ class OperationProcess final : private Surroundings {
         } while (now_us < deadline_us);
     }
 
+    void query_other_site(std::span<ServerQuery> queries, const ServerLogin &, std::chrono::milliseconds) override {
+        for (ServerQuery &query : queries) {
+            query.answer = Error{"no connection"};
+        }
+    }
+
     // Returns false if the statement has not reached its server.
     bool deliver(ServerQuery &query) {
         const int number = server_of_[query.node];
