@@ -251,7 +251,10 @@ constexpr Condition kConditions[] = {
               "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
               "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
      .needs_superuser = true},
-    {.name = "sender_names", .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication"},
+    // The pgbalancers of another site have replication connections that receive nothing.
+    {.name = "sender_names",
+     .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
+              "WHERE application_name NOT IN ('pgbalancer site', 'pgbalancer operation')"},
     // The receivers that can confirm commits. A user without pg_monitor sees their names, but their state is NULL. A
     // diverged standby also streams for a moment at each attempt, but it has more WAL than it is sent.
     {.name = "receivers",

@@ -98,8 +98,8 @@ class SiteFollowing {
     }
 
     std::string find_obstacle() const {
-        if (own_.empty()) {
-            return "this site has no node of the cluster";
+        if (own_.empty() || site_.empty()) {
+            return own_.empty() ? "this site has no node of the cluster" : "the other site has no servers";
         }
         const AcceptedHistory accepted = op_.shared.accepted_history();
         const OwnServer &first = own_.front();

@@ -373,6 +373,7 @@ bool lacks_standbys(RunningOperation &op, int primary) {
     for (std::string_view names = row ? std::string_view(row->back()) : ""; !names.empty();) {
         connected.emplace_back(take_until(names, '\n'));
     }
+    std::erase(connected, "pgbalancer site"); // the health process of another site, which receives no WAL
     if (op.operation.kind == OperationKind::switchover) {
         connected.push_back(op.backend(op.operation.old_primary).application_name);
     }

@@ -36,7 +36,7 @@ class ServerSession {
                                   std::chrono::milliseconds timeout, int control);
 
     // Makes this a physical replication connection. Call it before the first statement.
-    void use_for_replication() { is_for_replication_ = true; }
+    void use_for_replication() { target_.is_replication = true; }
 
     void close() {
         login_.close();
@@ -63,7 +63,6 @@ class ServerSession {
     SessionOptions options_;
     LoginRace login_;
     PgConnection connection_;
-    bool is_for_replication_ = false;
     Stage stage_ = Stage::idle;
     ServerQuery *query_ = nullptr;
 };
@@ -162,9 +161,8 @@ void ServerSession::read_password() {
 
 void ServerSession::log_in(std::string_view password) {
     const BlockingCall lookup; // without an address, libpq looks the name up
-    std::vector<ConninfoOption> options = connect_options(target_, password, "pgbalancer operation", options_.text());
-    set_option(options, "replication", is_for_replication_ ? "true" : "");
-    login_.start(std::move(options), {}, is_for_replication_ ? PQERRORS_VERBOSE : PQERRORS_DEFAULT);
+    login_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {},
+                 target_.is_replication ? PQERRORS_VERBOSE : PQERRORS_DEFAULT);
     stage_ = Stage::connecting;
 }
 
@@ -188,7 +186,7 @@ void ServerSession::continue_login() {
     if (is_open && !target_.addresses.empty()) {
         target_.addresses = PQhostaddr(connection_.get()); // the next login begins there
     }
-    if (is_open ? !is_for_replication_ && options_.note_login(PQserverVersion(connection_.get()))
+    if (is_open ? !target_.is_replication && options_.note_login(PQserverVersion(connection_.get()))
                 : options_.note_refusal(connection_.error())) {
         close(); // reconnect with the session options that suit this server
         begin(*query_);
@@ -249,7 +247,7 @@ void ServerSession::finish() {
 
 void ServerSession::fail() {
     const std::string error = connection_.error();
-    if (is_for_replication_) { // 28P01: invalid_password
+    if (target_.is_replication) { // 28P01: invalid_password
         query_->answer = Error{.message = plain_refusal(first_line(error)),
                                .sqlstate = connection_.needs_password() ? "28P01" : std::string(find_sqlstate(error))};
     } else {

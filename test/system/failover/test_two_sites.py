@@ -1,0 +1,230 @@
+"""Two sites of two servers each: the standby cluster follows, takes over on request, and the sites swap roles."""
+
+import itertools
+import re
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from support.moving_cluster import await_outcome, end, slots
+from support.paths import postgres_program
+from support.synchronous_mode import await_holder
+from support.waiting import await_condition
+from support.writers import SCHEMA, Writers
+
+pytestmark = pytest.mark.pooler_only
+
+READ_ONLY = "25006"
+# What `init --cluster` writes.
+ORDINARY = {
+    "synchronous_mode": "on",
+    "auto_recovery": "on",
+    "auto_recovery_lossless": "on",
+    "failover_require_writable": "on",
+    "failover_require_lag_below": "16MB",
+}
+
+
+def writers_at(sites, *targets) -> Writers:
+    """Two writers for each of these sites. Each commit has a tag of its own in the table `ledger`."""
+    sites.cluster.primary.query(f"{SCHEMA} GRANT ALL ON accounts, ledger TO app")
+    sites.cluster.await_replay()
+    turns = itertools.cycle(targets)
+    return Writers(SimpleNamespace(connect=lambda **how: next(turns).balancer.connect(**how)), "postgres", 2 * len(targets), pause=0.02)
+
+
+def await_commits(writers: Writers) -> None:
+    wanted = writers.outcomes["done"] + 10
+    await_condition(lambda: writers.outcomes["done"] >= wanted, 30, "the writers commit")
+
+
+def await_rows(server, source) -> None:
+    """Waits until `server` has as many tags as `source` has now."""
+    count = "SELECT count(*) FROM ledger"
+    wanted = source.scalar(count)
+    await_condition(lambda: server.scalar(count) >= wanted, 30, "the rows have arrived")
+
+
+def run(site, *arguments) -> str:
+    done = site.bctl(*arguments, "--yes", "--wait")
+    assert done.code == 0, done
+    print("bctl", *arguments, "\n" + done.out + done.err)
+    return done.out + done.err
+
+
+def refused(site, *arguments) -> str:
+    done = site.bctl(*arguments, "--yes", "--wait")
+    assert done.code != 0, done
+    return done.out + done.err
+
+
+def await_senders(server, expected: dict[str, str]) -> None:
+    """Waits until exactly these standbys stream from the server, through these slots."""
+    query = """SELECT application_name, slot_name::text FROM pg_stat_replication LEFT JOIN pg_replication_slots ON pid = active_pid
+               WHERE state = 'streaming'"""
+
+    def reached():
+        assert (now := dict(server.query(query))) == expected, now
+        return True
+
+    await_condition(reached, 30, f"the standbys are {expected}")
+
+
+def test_a_cut_link_promotes_nothing_and_a_lost_leader_is_replaced(sites):
+    a, b = sites.a, sites.b
+    sites.start(**ORDINARY)
+    with writers_at(sites, a) as writers:
+        await_commits(writers)
+        sites.link.cut()
+        await_commits(writers)
+        end(b.nodes[0])
+        b.await_shown("down", "standby_leader")
+        assert b.roles() == ["down", "lost"]
+
+        sites.link.mend()
+        await_rows(b.nodes[1], a.nodes[0])
+        await_senders(a.nodes[0], {"server1": "pgbalancer_node_1", "standby_cluster": "pgbalancer_site"})
+        b.nodes[0].start()
+        await_senders(b.nodes[1], {"server0": "pgbalancer_node_0"})
+
+        b.await_shown("standby", "standby_leader")
+        assert "is the standby leader" in run(b, "switchover")
+        await_senders(b.nodes[0], {"server1": "pgbalancer_node_1"})
+        await_commits(writers)
+    sites.cluster.await_same_rows("ledger")
+    writers.check_books(b.nodes[1])
+    assert a.roles() + b.roles() == ["primary", "standby", "standby", "standby"]
+
+
+def test_a_failover_at_the_other_site_is_followed(sites):
+    a, b = sites.a, sites.b
+    sites.start(**ORDINARY)
+    await_holder(a.balancer)
+    await_condition(lambda: "pgbalancer_site" in slots(a.nodes[1]), 30, "the standby keeps WAL for the other site")
+    with writers_at(sites, a) as writers:
+        await_commits(writers)
+        end(a.nodes[0])
+        assert await_outcome(a.balancer, "failover").startswith("succeeded")
+        await_commits(writers)
+    await_senders(a.nodes[1], {"second_site": "pgbalancer_site"})
+    b.await_roles("standby", "standby")
+    await_rows(b.nodes[1], a.nodes[1])
+    writers.check_books(b.nodes[1])
+
+
+def test_wal_that_the_other_site_has_given_up_is_rewound(sites):
+    a, b = sites.a, sites.b
+    sites.start(auto_recovery="on", failover_confirm_time="1h")
+    end(a.nodes[1])
+    a.nodes[0].query("INSERT INTO written VALUES (1)")
+    await_condition(lambda: b.nodes[1].query("SELECT n FROM written"))
+    end(a.nodes[0])
+    a.nodes[1].start()
+    a.await_shown("down", "standby")
+    run(a, "nodes", "promote", 1, "--force")
+    a.nodes[1].query("INSERT INTO written VALUES (2)")
+
+    assert "only this server has" in await_outcome(b.balancer, "follow")
+    b.await_shown("standby_leader", "standby")
+    for server in b.nodes:
+        await_condition(lambda: server.query("SELECT n FROM written") == [(2,)])
+
+
+def test_a_follower_is_recovered_from_the_leader_and_the_leader_from_the_other_site(sites):
+    a, b = sites.a, sites.b
+    sites.start()
+    for node, source in (1, "is a standby of node 0"), (0, "streams from the other site"):
+        assert source in run(b, "nodes", "recover", node, "--force")
+        b.await_shown("standby_leader", "standby")
+    await_senders(a.nodes[0], {"server1": "pgbalancer_node_1", "standby_cluster": "pgbalancer_site"})
+    await_senders(b.nodes[0], {"server1": "pgbalancer_node_1"})
+    assert all(str(port) in b.nodes[0].scalar("SHOW primary_conninfo") for port in a.link_ports)
+    a.nodes[0].query("INSERT INTO written VALUES (1)")
+    assert sites.cluster.await_same_rows("written") == 1
+
+
+@pytest.mark.parametrize(
+    "swaps, settings",
+    [
+        (2, {}),
+        pytest.param(2, {"demote_command": None, "switchover_via_sql": "on"}, marks=pytest.mark.long),
+        pytest.param(10, {"members": 3}, marks=[pytest.mark.long, pytest.mark.timeout(600)]),
+    ],
+)
+def test_planned_swaps_lose_no_commit(sites, swaps, settings):
+    active, passive = sites.a, sites.b
+    sites.start(**ORDINARY | settings)
+    with writers_at(sites, active, passive) as writers:
+        for _ in range(swaps):
+            await_commits(writers)
+            run(active, "site", "follow", passive.address)
+            assert "no WAL is missing;" in run(passive, "site", "take-over")
+            active, passive = passive, active
+            active.await_roles("primary", "standby")
+            passive.await_roles("standby", "standby")
+            passive.await_shown("standby_leader", "standby")
+        await_commits(writers)
+        assert set(writers.outcomes) == {"done", READ_ONLY}, writers.failures
+
+        # The site that has taken over is an ordinary cluster, and the other site follows its switchover.
+        assert await_holder(active.balancer) == 1
+        run(active, "switchover")
+        await_senders(active.nodes[1], {"server0": "pgbalancer_node_0", "standby_cluster": "pgbalancer_site"})
+        await_commits(writers)
+    sites.cluster.await_same_rows("ledger")
+    writers.check_books(passive.nodes[1])
+    assert "pgbalancer_site" not in slots(passive.nodes[0])
+
+
+def test_a_takeover_fetches_the_wal_that_the_other_sites_standby_has(sites):
+    a, b = sites.a, sites.b
+    b.start(standby_cluster=a.address)
+    b.await_shown("standby_leader", "standby")
+    sites.link.cut()
+    a.nodes[0].query("INSERT INTO written VALUES (1)")
+    await_condition(lambda: a.nodes[1].query("SELECT n FROM written"))
+    end(a.nodes[0])
+    sites.link.mend()
+
+    assert "later commits may be" in run(b, "site", "take-over")
+    assert b.balancer.query("INSERT INTO written SELECT n + 1 FROM written RETURNING n", dbname="postgres") == [(2,)]
+    b.await_roles("primary", "standby")
+
+
+def commits_in(directory: str) -> set[int]:
+    """The transactions whose commit records are in these WAL files."""
+    files = sorted(file.name for file in Path(directory).iterdir() if len(file.name) == 24)
+    dump = subprocess.run([postgres_program("pg_waldump"), "-p", directory, "-r", "Transaction", files[0], files[-1]], capture_output=True, text=True)
+    return {int(xid) for xid in re.findall(r"tx: +(\d+),.* desc: COMMIT", dump.stdout)}
+
+
+def test_after_a_forced_takeover_the_old_site_returns_and_its_commits_are_saved(sites):
+    a, b = sites.a, sites.b
+    sites.start(**ORDINARY)
+    with writers_at(sites, a) as writers:
+        await_commits(writers)
+        assert "still answers" in refused(b, "site", "take-over")
+        assert "is node 1 of this site" in refused(a, "site", "follow", f"{a.nodes[1].host}:{a.nodes[1].port}")
+        sites.link.cut()
+        assert "no server of the other site accepts" in refused(a, "site", "follow", b.address)
+        await_commits(writers)
+        sites.link.mend()
+        await_rows(b.nodes[0], a.nodes[0])
+        run(b, "site", "take-over", "--force")
+        await_commits(writers)
+    assert set(writers.outcomes) == {"done"}, writers.failures
+    tags = "SELECT writer, number, xmin::text::int FROM ledger"
+    unshipped = {xid for _, _, xid in set(a.nodes[0].query(tags)) - set(b.nodes[0].query(tags))}
+    assert unshipped
+    b.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
+    assert "may have the newer data" in refused(b, "site", "follow", a.address)
+
+    said = run(a, "site", "follow", b.address)
+    assert unshipped <= commits_in(re.search(r'this WAL is saved in "([^"]+)"', said)[1])
+    a.await_shown("standby_leader", "standby")
+    await_senders(b.nodes[0], {"server1": "pgbalancer_node_1", "standby_cluster": "pgbalancer_site"})
+    await_senders(a.nodes[0], {"server1": "pgbalancer_node_1"})
+    assert sites.cluster.await_same_rows("written") == 1
+    sites.cluster.await_same_rows("ledger")
