@@ -177,7 +177,7 @@ class PgBalancer(_Target):
             said = self._log_path.read_bytes()[self._log_began :]
             if b" is serving on " not in said:
                 return False
-            if b"the primary is now: " in said:
+            if b"the primary is now: " in said or b"the standby leader is now: " in said:
                 return True  # a login would have every worker open a connection to PostgreSQL
         try:
             # With authentication on, being asked for a password is as good an answer.

@@ -71,9 +71,8 @@ class SiteFollowing {
 
     // A node that is detached and stopped is probably being worked on.
     bool may_recover(const OwnServer &server) const {
-        const bool is_allowed = op_.is_automatic ? op_.given_up_us != 0 && rank(server) == Rank::diverged
-                                                 : server.answers || !is_taken_out(op_.snapshot(server.node).status);
-        return is_allowed && source_ && !op_.config.recovery_command.empty();
+        return !op_.is_automatic && source_ && !op_.config.recovery_command.empty() &&
+               (server.answers || !is_taken_out(op_.snapshot(server.node).status));
     }
 
     void note(const std::string &remark) { remarks_ += remark.empty() ? "" : "; " + remark; }

@@ -69,9 +69,7 @@ class Recovery {
         if (const std::string obstacle = obstacle_of(problems, node_, kHindersRecovery); !obstacle.empty()) {
             return make_error("not recovered: {}", obstacle);
         }
-        // An automatic `follow` spares nothing, because a standby cluster has acknowledged no commit.
-        const bool spares_commits = op_.given_up_us != 0 && op_.operation.kind == OperationKind::recovery;
-        const Result<std::string> given_up_at = spares_commits ? on_server_clock(op_.given_up_us) : std::string();
+        const Result<std::string> given_up_at = op_.given_up_us == 0 ? std::string() : on_server_clock(op_.given_up_us);
         const Result<BackendConfig> source = !given_up_at    ? given_up_at.error()
                                              : primary_ >= 0 ? prepare_primary()
                                                              : find_other_source();

@@ -126,7 +126,7 @@ def test_wal_that_the_other_site_has_given_up_is_rewound(sites):
     run(a, "nodes", "promote", 1, "--force")
     a.nodes[1].query("INSERT INTO written VALUES (2)")
 
-    assert "only this server has" in await_outcome(b.balancer, "follow")
+    assert "only this server has" in await_outcome(b.balancer, "recovery")
     b.await_shown("standby_leader", "standby")
     for server in b.nodes:
         await_condition(lambda: server.query("SELECT n FROM written") == [(2,)])
