@@ -1,0 +1,173 @@
+"""The supervisor in a standby cluster: the leader's replacement, restarts of pgbalancer, and interrupted changes of the site's role."""
+
+import signal
+
+import pytest
+
+from support.failover_steps import await_log, await_states, restart
+from support.moving_cluster import await_obstacle, end, installed, outcomes
+from support.paths import postgres_program
+from support.rest_client import RestClient
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+LEADER, STANDBY, PRIMARY = "up, standby_leader", "up, standby", "up, primary"
+# A failover that is possible at all begins at once.
+HASTY = {"startup_grace": "1s", "failover_confirm_time": 0}
+alone_and_in_a_group = pytest.mark.parametrize("members", [1, 3])
+
+
+def request(balancer, command: str, **body):
+    """Sends the request again while an operation runs or the pgbalancers have no leader."""
+
+    def accepted():
+        answer = RestClient(balancer.rest_port).post(f"/api/v1/site/{command}", body)
+        assert answer.status < 300, answer.text
+        return answer
+
+    return await_condition(accepted, 20, f"{command} is accepted")
+
+
+def all_outcomes(site, kind: str) -> list[str]:
+    return [outcome for balancer in site.balancers for outcome in outcomes(balancer, kind)]
+
+
+def await_end(site, kind: str, result: str) -> None:
+    await_condition(lambda: any(one.startswith(result) for one in all_outcomes(site, kind)), 30, f"a {kind} has {result}")
+
+
+def crash_the_deciding_pgbalancer(site) -> None:
+    deciding = next(balancer for balancer in site.balancers if "operation 1, PID" in balancer.log_text())
+    deciding.kill()
+    restart([deciding])
+
+
+def source_port(server) -> int | None:
+    return server.scalar("SELECT (SELECT sender_port FROM pg_stat_wal_receiver WHERE status = 'streaming')")
+
+
+def await_replication(sites, rows: int) -> None:
+    sites.a.nodes[0].query("INSERT INTO written VALUES (1)")
+    assert sites.cluster.await_same_rows("written", 30) == rows
+
+
+@alone_and_in_a_group
+def test_a_lost_leader_is_replaced_and_nothing_is_promoted(sites, members):
+    site = sites.b
+    site.start(members, standby_cluster=sites.a.address, **HASTY)
+    await_states(site.balancers, LEADER, STANDBY)
+    await_end(site, "failover", "succeeded")
+
+    sites.link.cut()
+    site.await_roles("lost", "standby")
+    restart(site.balancers)
+    await_states(site.balancers, LEADER, STANDBY)
+    sites.link.mend()
+    await_replication(sites, 1)
+    assert len(all_outcomes(site, "failover")) == 1
+
+    end(site.nodes[0], signal.SIGKILL)
+    await_states(site.balancers, "down", LEADER)
+    await_replication(sites, 2)
+    assert site.roles() == ["down", "standby"] and source_port(site.nodes[1]) == sites.a.link_ports[0]
+
+
+@pytest.mark.long
+def test_a_former_leader_streams_from_the_new_one(sites):
+    site = sites.b
+    balancer = site.start(standby_cluster=sites.a.address, **HASTY)
+    await_states([balancer], LEADER, STANDBY)
+    restart([balancer], lambda: end(site.nodes[0]))
+    await_states([balancer], "down", LEADER)
+    site.nodes[0].start()
+    await_condition(lambda: source_port(site.nodes[0]) == site.nodes[1].port, 30, "the former leader follows")
+    await_states([balancer], STANDBY, LEADER)
+
+
+def test_the_leader_follows_a_changed_parameter_and_its_removal_promotes_nothing(sites):
+    site = sites.b
+    balancer = site.start(standby_cluster=sites.a.address, **HASTY)
+    await_states([balancer], LEADER, STANDBY)
+    primary = sites.a.nodes[0]
+    balancer.write_conf(standby_cluster=f"{primary.host}:{primary.port}")
+    balancer.reload()
+    await_condition(lambda: source_port(site.nodes[0]) == primary.port, 30, "the leader uses the new address")
+    await_end(site, "follow", "succeeded")
+
+    end(primary)
+    restart([balancer], lambda: balancer.write_conf(standby_cluster=None))
+    await_log([balancer], "no failover: pgbalancer has never known")
+    await_obstacle(balancer, "never known")
+    refused = site.rest.post("/api/v1/site/take-over", {})
+    assert refused.status == 409 and "--force" in refused.text
+    assert site.roles() == ["lost", "standby"] and len(outcomes(balancer, "failover")) == 1
+
+
+@alone_and_in_a_group
+def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, members, tmp_path):
+    site, mended, events = sites.a, tmp_path / "mended", tmp_path / "events"
+    demote = f"{{ [ %a != stop ] || [ -e {mended} ]; }} && {installed('demote_command')}"
+    site.start(members, demote_command=demote, event_command=f"echo $PGBALANCER_EVENT >> {events}", **HASTY)
+    await_states(site.balancers, PRIMARY, STANDBY)
+    request(site.balancers[-1], "follow", servers=sites.b.address)
+    await_condition(lambda: "follow_failed" in events.read_text().split(), 30, "the failure is reported")
+
+    crash_the_deciding_pgbalancer(site)
+    await_states(site.balancers, "quarantined, primary", STANDBY)
+    obstacle = await_obstacle(site.balancer, "bctl site follow")
+    assert "bctl site take-over" in obstacle
+
+    mended.touch()
+    request(site.balancers[-1], "follow", servers=sites.b.address)
+    await_states(site.balancers, LEADER, STANDBY)
+    await_condition(lambda: "follow" in events.read_text().split(), 30, "the success is reported")
+    assert "primary" not in sites.cluster.roles() and not all_outcomes(site, "failover")
+
+
+@alone_and_in_a_group
+def test_an_interrupted_takeover_is_completed(sites, members, tmp_path):
+    """One pgbalancer waits for the command to be repeated. Several have agreed on the promotion, so the next leader completes it."""
+    site, mended = sites.b, tmp_path / "mended"
+    promote = f"[ -e {mended} ] && {postgres_program('psql')} -h %H -p %r -U postgres -c 'SELECT pg_promote()'"
+    site.start(members, standby_cluster=sites.a.address, failover_command=promote, **HASTY)
+    await_states(site.balancers, LEADER, STANDBY)
+    for server in sites.a.nodes:
+        end(server)
+    request(site.balancers[-1], "take-over")
+    await_end(site, "takeover", "failed")
+
+    crash_the_deciding_pgbalancer(site)
+    mended.touch()
+    if members == 1:
+        await_log(site.balancers, "no failover: pgbalancer has never known")
+        assert site.roles() == ["lost", "standby"]
+        request(site.balancer, "take-over")
+    await_states(site.balancers, PRIMARY, STANDBY)
+    assert "already has the primary" in request(site.balancer, "take-over").text
+    site.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
+    assert sites.cluster.await_same_rows("written", 30) == 1
+
+    end(site.nodes[0], signal.SIGKILL)
+    await_states(site.balancers, "down", PRIMARY)
+
+
+@pytest.mark.long
+def test_auto_recovery_rewinds_nodes_that_are_past_a_fork_of_the_other_site(sites):
+    site = sites.b
+    balancer = site.start(standby_cluster=sites.a.address)
+    await_states([balancer], LEADER, STANDBY)
+    old, new = sites.a.nodes
+    end(new, signal.SIGINT)
+    await_replication(sites, 1)
+    end(old)
+    new.start()
+    new.query("SELECT pg_promote()")
+    new.query("INSERT INTO written VALUES (2), (3)")
+    await_condition(lambda: site.shown() == ["quarantined"] * 2, 40, "both nodes are found past the fork")
+    assert "bctl nodes recover 0" in balancer.command("status").stdout
+
+    balancer.write_conf(auto_recovery="on")
+    balancer.reload()
+    await_condition(lambda: sorted(site.shown()) == ["standby", "standby_leader"], 90, "both nodes are recovered")
+    assert sites.cluster.await_same_rows("written", 30) == 2
