@@ -79,6 +79,7 @@ void NodeTable::promote(int index, int former) {
     }
     first_check_over_ = true;
     primary_ = index;
+    lineage_.last_primary = is_standby_cluster_ ? index : lineage_.last_primary; // a standby needs no further proof
     update_status();
 }
 

@@ -18,7 +18,7 @@ void NodeTable::forget_history() {
 // Returns true if the node is published in the primary's role. Like a primary, a lost leader has it until its
 // replacement.
 bool NodeTable::is_standby_leader(int index, NodeStatus status) const {
-    const bool is_lost = primary_ < 0 && index == last_leader() && status != NodeStatus::up &&
+    const bool is_lost = primary_ < 0 && index == last_leader() && at(index).checked && status != NodeStatus::up &&
                          status != NodeStatus::quarantined && at(index).server.role != NodeRole::primary;
     return is_standby_cluster() && (index == primary_ || is_lost);
 }
