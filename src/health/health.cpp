@@ -32,8 +32,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The process reports that it is ready when every node has been checked once and the defaults of roles and databases
-// have been read, or at the latest after this time.
+// The process reports that it is ready when every node has been checked once, the defaults of roles and databases have
+// been read, and a standby cluster has asked the other site, or at the latest after this time.
 constexpr auto kReadyTimeout = 1000ms;
 // The reply to a reload waits at most this long for test logins with the new settings.
 constexpr auto kReloadLoginTimeout = 2000ms;
@@ -104,6 +104,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         synchronous_.reset();
         configure_peers();
         shared_.instances().publish({});
+        shared_.publish_other_site_state({});
         shared_.role_members().forget();
         for (int index = 0; index < static_cast<int>(config_.backends.size()); index++) {
             shared_.publish_position(index, {});
@@ -114,7 +115,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         if (shared_.lets_servers_sleep() == is_monitoring()) {
             is_monitoring() ? stop_monitors() : start_monitors();
         }
-        if (!ready_reported_ && are_nodes_checked_ && !(defaults_ && defaults_->awaits_first_answer())) {
+        if (!ready_reported_ && are_nodes_checked_ && !(defaults_ && defaults_->awaits_first_answer()) &&
+            !(positions_ && positions_->awaits_other_site())) {
             report_ready();
         }
     }

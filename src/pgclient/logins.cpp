@@ -46,6 +46,12 @@ ServerLogin admin_login(const Config &config) {
                                          .database = config.cluster_admin_database});
 }
 
+ServerLogin replication_login(const Config &config) {
+    return config.replication_user.empty()
+               ? admin_login(config)
+               : ServerLogin{.user = config.replication_user, .password = config.replication_password, .database = {}};
+}
+
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend) {
     ServerLogin login{.user = backend.health_check_user,
                       .password = backend.health_check_password,

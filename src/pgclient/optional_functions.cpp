@@ -54,8 +54,8 @@ constexpr std::array<OptionalFunction, 16> kOptionalFunctions{{
     {ServerFunction::replay_paused, "pg_is_wal_replay_paused()", "pg_catalog.pg_is_wal_replay_paused()",
      "NULL::pg_catalog.bool", "SELECT pg_catalog.pg_is_wal_replay_paused() WHERE pg_catalog.pg_is_in_recovery()", ""},
     {ServerFunction::wal_receiver, "pg_stat_wal_receiver", "pg_catalog.pg_stat_wal_receiver",
-     "(SELECT 0 AS pid, '' AS status, 0 AS received_tli WHERE false)", "SELECT FROM pg_catalog.pg_stat_wal_receiver",
-     "a standby that receives no WAL is not noticed"},
+     "(SELECT 0 AS pid, '' AS status, 0 AS received_tli, '' AS sender_host, 0 AS sender_port WHERE false)",
+     "SELECT FROM pg_catalog.pg_stat_wal_receiver", "a standby that receives no WAL is not noticed"},
     {ServerFunction::wal_senders, "pg_stat_replication", "pg_catalog.pg_stat_replication",
      "(SELECT 0 AS pid, '' AS usename, '' AS application_name, '' AS client_addr, '' AS state, '' AS sync_state, "
      "0 AS sync_priority, '' AS flush_lsn WHERE false)",

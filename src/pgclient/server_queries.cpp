@@ -45,7 +45,9 @@ const char *const kServerStatusQuery =
 
 // Each line of the history file has a timeline, its end LSN and a reason. The next timeline's file gives the end time.
 const char *const kTimelinesQuery =
-    "WITH now AS (SELECT substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) AS tli), "
+    "WITH now AS (SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN (SELECT max(substr(name, 1, 8)) "
+    "FROM pg_catalog.pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$') "
+    "ELSE substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) END AS tli), "
     "ends AS (SELECT n, split_part(line, E'\\t', 1)::int8 AS tli, split_part(line, E'\\t', 2)::pg_lsn AS lsn, "
     "split_part(line, E'\\t', 3) AS reason FROM now, regexp_split_to_table("
     "pg_catalog.pg_read_file('pg_wal/' || tli || '.history', 0, 1000000, true), E'\\n') WITH ORDINALITY l(line, n) "

@@ -31,7 +31,7 @@ constexpr std::string_view kCheckQuery =
     "ELSE pg_catalog.pg_current_wal_flush_lsn() END, '0/0'), "
     "CASE WHEN pg_catalog.pg_last_wal_receive_lsn() IS NOT NULL "
     "THEN pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_replay_lsn(), '0/0') END, "
-    "t.x + CASE WHEN pg_catalog.pg_is_in_recovery() THEN 0 ELSE t.later END "
+    "t.x + CASE WHEN pg_catalog.pg_is_in_recovery() THEN 0 ELSE t.later END, w.sender_host, w.sender_port "
     "FROM (SELECT x, pg_catalog.age((x % 4294967296)::pg_catalog.text::pg_catalog.xid) AS later "
     "FROM pg_catalog.txid_snapshot_xmax(pg_catalog.txid_current_snapshot()) x) t, "
     "pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
@@ -49,6 +49,8 @@ enum CheckColumn {
     kCheckedPosition,
     kCheckedPromotion,
     kCheckedNextXid,
+    kCheckedSourceHost,
+    kCheckedSourcePort,
     kCheckedColumns
 };
 
@@ -65,6 +67,10 @@ void read_history(const PGresult &answer, AttemptResult &result) {
     result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kCheckedReceiverPid));
     if (const std::string_view status = result_value(answer, 0, kCheckedReceiverStatus); !status.empty()) {
         result.streaming = status == "streaming";
+    }
+    if (result.streaming == true) {
+        result.source.host.set(result_value(answer, 0, kCheckedSourceHost));
+        result.source.port = number_or_zero<uint16_t>(result_value(answer, 0, kCheckedSourcePort));
     }
     if (PQgetisnull(&answer, 0, kCheckedSynchronousNames) == 0) { // NULL if current_setting() is refused
         const bool waits = parse_synchronous_names(result_value(answer, 0, kCheckedSynchronousNames)).needed > 0;

@@ -28,6 +28,7 @@ struct AttemptResult {
     uint64_t server = 0;
     ReplicationMode replication = ReplicationMode::unknown;
     FunctionSet refused = 0;
+    WalSource source = {};
     int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
     std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
     std::string error = {};             // set for every outcome except `answered`

@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
+#include "config/other_site.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 
@@ -97,6 +98,7 @@ void NodeChecker::configure(const Config &config) {
     node_number_ = backend.id;
     is_flagged_many_ = backend.many_servers;
     allows_failover_ = backend.allow_to_failover;
+    is_in_standby_cluster_ = is_standby_cluster(config);
     expects_forks_ = expects_forks_ && promotes_standbys(config);
     const std::vector<NodeTarget> before = std::exchange(targets_, {});
     for (const LoginPurpose purpose : kLoginPurposes) {
@@ -473,11 +475,13 @@ void NodeChecker::count(const AttemptResult &result, std::chrono::microseconds d
 // Stores the server's timeline and position. Call it while the observation still describes the previous answer.
 void NodeChecker::note_wal(const AttemptResult &result) {
     const bool may_be_restarted = result.server == 0 ? result.new_connection : result.server != observation_.server;
-    if (may_be_restarted || result.timeline != observation_.timeline ||
-        result.in_recovery != observation_.in_recovery) {
+    // When a standby leader stops receiving, its control file may still name an earlier timeline.
+    const bool keeps_timeline = is_in_standby_cluster_ && result.in_recovery && !may_be_restarted;
+    const uint32_t timeline = std::max(result.timeline, keeps_timeline ? observation_.timeline : 0);
+    if (may_be_restarted || timeline != observation_.timeline || result.in_recovery != observation_.in_recovery) {
         forget_forks();
     }
-    observation_.timeline = result.timeline;
+    observation_.timeline = timeline;
     observation_.timeline_may_lag = result.in_recovery && !result.streaming.has_value() &&
                                     (result.receiver_pid != 0 || (result.refused & ServerFunction::wal_receiver) != 0);
     observation_.lsn = result.lsn;
@@ -523,6 +527,7 @@ void NodeChecker::conclude(const AttemptResult &result) {
         const bool assumed = result.in_recovery && (result.refused & ServerFunction::wal_receiver) != 0;
         observation_.receiving = assumed || (result.receiver_pid != 0 && result.streaming.value_or(same));
         observation_.refused = result.refused;
+        observation_.source = result.source;
         receiver_pid_ = result.receiver_pid;
     } else {
         observation_.last_error.set(shortened(result.error, observation_.last_error.kMaxBytes));
@@ -554,7 +559,8 @@ void NodeChecker::publish() {
         observation_.server != reported_.server || observation_.many_servers != reported_.many_servers ||
         observation_.forks != reported_.forks || observation_.lsn < reported_.lsn ||
         observation_.next_xid < reported_.next_xid || observation_.replication != reported_.replication ||
-        observation_.name_has_moved != reported_.name_has_moved || observation_.awaits_forks != reported_.awaits_forks;
+        observation_.name_has_moved != reported_.name_has_moved ||
+        observation_.awaits_forks != reported_.awaits_forks || observation_.source != reported_.source;
     if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }

@@ -131,6 +131,7 @@ class NodeChecker {
     NodeNumber node_number_{0};
     bool is_flagged_many_ = false; // backend_flag MANY_SERVERS
     bool allows_failover_ = true;
+    bool is_in_standby_cluster_ = false;
     CheckSettings settings_;
     std::chrono::milliseconds timeout_{0};
     // One target for each distinct login. If a login is refused, the next is tried. A login that works stays in use.

@@ -138,7 +138,7 @@ std::optional<NodeTarget> PeerChannel::find_target() const {
         target.tls = plain_server_tls(config_);
         return target.lookup == NodeTarget::Lookup::pending ? std::nullopt : std::optional(target);
     }
-    const int primary = shared_.primary_node();
+    const int primary = shared_.has_standby_leader() ? -1 : shared_.primary_node(); // a standby refuses LISTEN
     return primary >= 0 && primary < static_cast<int>(config_.backends.size())
                ? addresses_.monitoring_target(primary, config_)
                : std::nullopt;

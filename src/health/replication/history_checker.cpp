@@ -112,16 +112,19 @@ std::optional<StandbyWal> parse_standby_wal(std::span<const std::string> row) {
                       .replay_waits = row[kOwnReplayWaits] == "t"};
 }
 
+// The receive position falls back while a new timeline's first segment arrives, and only that part can be compared.
+constexpr const char *kLeadersWalEnd = "coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())";
+
 // Returns the query for the primary. Its parameters come from primary_wal_values(). The address may already lead to
 // another server than the one with the id `server` (0 = not known). That server returns no row.
-std::string primary_wal_query(uint64_t server) {
-    return fmt::format(
-        "{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
-        "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
-        "FROM sizes, (SELECT {} AS own FROM pg_control_checkpoint()) last WHERE NOT pg_is_in_recovery(){}",
-        kWalFiles, lsn_number("pg_current_wal_flush_lsn()"), last_bytes_before("$1::int8", "", ""), kNewestFile,
-        record_at("$2::int8"), record_at("own"), files_at("$3::int8"), lsn_number("checkpoint_lsn"),
-        server == 0 ? "" : fmt::format(" AND {} = {}", kServerId, server));
+std::string primary_wal_query(uint64_t server, bool is_standby_leader) {
+    return fmt::format("{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
+                       "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
+                       "FROM sizes, (SELECT {} AS own FROM pg_control_checkpoint()) last WHERE {}pg_is_in_recovery(){}",
+                       kWalFiles, lsn_number(is_standby_leader ? kLeadersWalEnd : "pg_current_wal_flush_lsn()"),
+                       last_bytes_before("$1::int8", "", ""), kNewestFile, record_at("$2::int8"), record_at("own"),
+                       files_at("$3::int8"), lsn_number("checkpoint_lsn"), is_standby_leader ? "" : "NOT ",
+                       server == 0 ? "" : fmt::format(" AND {} = {}", kServerId, server));
 }
 
 std::vector<std::string> primary_wal_values(const StandbyWal &standby) {
@@ -144,7 +147,8 @@ bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
 
 } // namespace
 
-std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row) {
+std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row,
+                                         bool of_standby_leader) {
     const uint64_t flushed = row.size() == kSourceColumns ? number_or_zero<uint64_t>(row[kSourceFlushed]) : 0;
     if (flushed == 0) {
         return std::nullopt;
@@ -154,7 +158,8 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
     const bool other_bytes =
         !standby.last_bytes.empty() && standby.last_bytes.find(row[kSourceLastBytes]) == std::string::npos;
     const bool other_record = !row[kSourceRecord].empty() && !is_checkpoint(row[kSourceRecord]);
-    return WalComparison{.differs = standby.replayed_lsn > flushed || (readable && (other_bytes || other_record)),
+    return WalComparison{.differs = standby.replayed_lsn > flushed ? !of_standby_leader
+                                                                   : readable && (other_bytes || other_record),
                          .caught_up = standby.replayed_lsn == flushed,
                          .wal_gone = next_needed(standby) < flushed && row[kSourceHasSegment] == "f",
                          .slot_missing = !standby.slot.empty() && row[kSourceHasSlot] == "f"};
@@ -166,7 +171,7 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
 // primary may have stopped just before another server was promoted.
 void HistoryEvidence::take_checks(const NodeObservation &standby, const NodeObservation &primary) {
     checked_timeline_ = standby.timeline;
-    if (timeline_ == 0 || standby.timeline <= timeline_) {
+    if (timeline_ == 0 || standby.timeline <= timeline_ || of_standby_leader_) {
         newer_since_us_ = 0;
     } else if (newer_since_us_ == 0) {
         newer_since_us_ = standby.last_check_us;
@@ -181,7 +186,7 @@ void HistoryEvidence::take_positions(const NodePosition &standby, const NodePosi
         return;
     }
     // The standby is ahead only if the primary was asked after the standby had answered.
-    if (primary.sampled_monotonic_us > marked_us_) {
+    if (primary.sampled_monotonic_us > marked_us_ && !of_standby_leader_) {
         diverged_ = diverged_ || marked_lsn_ > primary.lsn;
         marked_lsn_ = standby.lsn;
         marked_us_ = now_us;
@@ -215,8 +220,9 @@ HistoryVerdict HistoryEvidence::verdict() const {
     if (checked_timeline_ == timeline_ || file_timeline_ == timeline_ || checked_timeline_ == 0 || timeline_ == 0) {
         return caught_up || has_advanced_ ? HistoryVerdict::follows : HistoryVerdict::same_number;
     }
-    return caught_up && checked_timeline_ < timeline_ && file_timeline_ == 0 ? HistoryVerdict::follows
-                                                                             : HistoryVerdict::unknown;
+    // A restarted standby leader that receives nothing may show an earlier timeline than it is on.
+    const bool is_hidden = checked_timeline_ < timeline_ ? file_timeline_ == 0 : of_standby_leader_;
+    return caught_up && is_hidden ? HistoryVerdict::follows : HistoryVerdict::unknown;
 }
 
 // ---- HistoryChecker ----
@@ -235,16 +241,24 @@ void HistoryChecker::poll() {
     const int primary = shared_.primary_node();
     const NodeObservation &seen = checker_.observation();
     NodeObservation source;
+    const bool has_standby_leader = shared_.has_standby_leader();
+    if (has_standby_leader && primary == index_) {
+        connection_.close();
+        checker_.note_history({});
+        return;
+    }
     // Without a primary to compare with, the last result stays.
     if (primary < 0 || primary >= static_cast<int>(config_.backends.size()) || !checker_.concluded() ||
         seen.outcome != CheckOutcome::answered || !seen.in_recovery || !shared_.read_observation(primary, source) ||
-        source.outcome != CheckOutcome::answered || source.in_recovery || !is_accepted(shared_, primary, source)) {
+        source.outcome != CheckOutcome::answered || source.in_recovery != has_standby_leader ||
+        !is_accepted(shared_, primary, source)) {
         connection_.close();
         return;
     }
     // NodeChecker clears seen.history when the standby may have been restarted, which also causes a new start here.
-    if (seen.history.primary != primary || seen.history.timeline != source.timeline) {
-        restart_evidence(primary, source.timeline);
+    if (seen.history.primary != primary || seen.history.timeline != source.timeline ||
+        evidence_.is_of_standby_leader() != has_standby_leader) {
+        restart_evidence(primary, source);
     }
     evidence_.take_checks(seen, source);
     NodePosition own;
@@ -265,10 +279,10 @@ void HistoryChecker::poll() {
     checker_.note_history(history_);
 }
 
-void HistoryChecker::restart_evidence(int primary, uint32_t timeline) {
+void HistoryChecker::restart_evidence(int primary, const NodeObservation &source) {
     connection_.close();
-    history_ = {.primary = primary, .timeline = timeline};
-    evidence_ = HistoryEvidence(timeline, monotonic_now_us());
+    history_ = {.primary = primary, .timeline = source.timeline};
+    evidence_ = HistoryEvidence(source.timeline, monotonic_now_us(), source.in_recovery);
     compared_us_ = 0;
 }
 
@@ -309,9 +323,9 @@ void HistoryChecker::on_standby_row(const std::vector<std::string> &row, uint64_
         end_comparison();
         return;
     }
-    query(history_.primary, primary_wal_query(primary_server), primary_wal_values(*standby),
-          [this, wal = *standby](const auto &primary_row) {
-              if (const auto comparison = compare_wal(wal, primary_row)) {
+    query(history_.primary, primary_wal_query(primary_server, evidence_.is_of_standby_leader()),
+          primary_wal_values(*standby), [this, wal = *standby](const auto &primary_row) {
+              if (const auto comparison = compare_wal(wal, primary_row, evidence_.is_of_standby_leader())) {
                   evidence_.take_comparison(wal, *comparison, monotonic_now_us());
                   note_streaming_problem(wal, *comparison);
               }

@@ -49,7 +49,8 @@ struct WalComparison {
     bool slot_missing = false;
 };
 // Compares the standby's WAL with the result of primary_wal_query(). Returns nullopt if `row` is malformed.
-std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row);
+std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row,
+                                         bool of_standby_leader = false);
 
 // HistoryEvidence decides from all observations whether a standby is on the primary's WAL history. Pure.
 //
@@ -57,16 +58,20 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
 // is exactly at the primary's position, and was never ahead, follows it. Any role may also read the timeline in the
 // control file, but that file may name the former timeline until the next restartpoint. A superuser may compare the WAL
 // itself. The evidence is valid until the standby restarts or the primary's timeline changes.
+//
+// A standby may be ahead of a standby leader without having diverged, because both get their WAL from the other site.
 class HistoryEvidence {
   public:
     // Positions that were sampled before `now_us` (monotonic) are ignored. `timeline` is the primary's.
-    HistoryEvidence(uint32_t timeline, int64_t now_us) : timeline_(timeline), began_us_(now_us) {}
+    HistoryEvidence(uint32_t timeline, int64_t now_us, bool of_standby_leader = false)
+        : timeline_(timeline), began_us_(now_us), of_standby_leader_(of_standby_leader) {}
 
     void take_checks(const NodeObservation &standby, const NodeObservation &primary);
     void take_positions(const NodePosition &standby, const NodePosition &primary, int64_t now_us);
     void take_comparison(const StandbyWal &standby, const WalComparison &comparison, int64_t now_us);
 
     HistoryVerdict verdict() const;
+    bool is_of_standby_leader() const { return of_standby_leader_; }
     int64_t began_us() const { return began_us_; }
     // Returns when the standby was last seen at the primary's position, or 0 if it never was.
     int64_t caught_up_us() const { return caught_up_us_; }
@@ -76,6 +81,7 @@ class HistoryEvidence {
 
     uint32_t timeline_;
     int64_t began_us_;
+    bool of_standby_leader_;
     uint32_t checked_timeline_ = 0; // the standby's timeline from the health check; the real one may be newer
     uint32_t file_timeline_ = 0;    // the timeline of the standby's newest WAL file; 0 if unknown
     int64_t newer_since_us_ = 0;    // wall-clock time since which the standby has had a newer timeline than the primary
@@ -102,7 +108,7 @@ class HistoryChecker {
     using OnRow = std::function<void(const std::vector<std::string> &)>;
 
     void poll();
-    void restart_evidence(int primary, uint32_t timeline);
+    void restart_evidence(int primary, const NodeObservation &source);
     bool comparison_is_due(const NodeObservation &seen) const;
     void query(int node, const std::string &text, const std::vector<std::string> &values, const OnRow &on_row);
     void on_standby_row(const std::vector<std::string> &row, uint64_t primary_server);

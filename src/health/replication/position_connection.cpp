@@ -194,6 +194,19 @@ class Row {
     bool good_ = true;
 };
 
+std::vector<WalSenderRow> parse_senders(const PGresult &answer) {
+    std::vector<WalSenderRow> senders;
+    for (int i = 0; i < PQntuples(&answer); i++) {
+        if (Row sender(answer, i); !sender.text(kState).empty()) {
+            senders.push_back({.application_name = std::string(sender.text(kApplicationName)),
+                               .state = std::string(sender.text(kState)),
+                               .sync_state = std::string(sender.text(kSyncState)),
+                               .flushed_lsn = sender.lsn(kSenderFlushed)});
+        }
+    }
+    return senders;
+}
+
 } // namespace
 
 std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet refused) {
@@ -242,14 +255,9 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
             if (sender.text(kSenderHidden) == "t" && sample.synchronous.lists(sender.text(kApplicationName))) {
                 sample.hidden_candidates.emplace_back(sender.text(kApplicationName));
             }
-            if (!sender.text(kState).empty()) {
-                sample.senders.push_back({.application_name = std::string(sender.text(kApplicationName)),
-                                          .state = std::string(sender.text(kState)),
-                                          .sync_state = std::string(sender.text(kSyncState)),
-                                          .flushed_lsn = sender.lsn(kSenderFlushed)});
-            }
         }
     }
+    sample.senders = parse_senders(answer);
     const bool lacks_position =
         (refused & (sample.in_recovery ? ServerFunction::replay_position : ServerFunction::insert_position)) != 0;
     return row.good() && (sample.lsn != 0 || lacks_position) ? std::optional(std::move(sample)) : std::nullopt;

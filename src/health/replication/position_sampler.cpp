@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
+#include "config/other_site.h"
 #include "pgclient/logins.h"
 
 #include <algorithm>
@@ -61,6 +62,15 @@ void PositionSampler::configure(const Config &config) {
             config.sr_check_period == 0ms ? std::nullopt : addresses_.monitoring_target(static_cast<int>(i), config),
             config.backends[i].health_check_timeout, config.backends[i].many_servers);
     }
+    if (!is_standby_cluster(config) || config.sr_check_period == 0ms) {
+        site_.reset();
+        shared_.publish_other_site_state({});
+    } else if (site_ && site_->serves(config)) {
+        site_->configure(config);
+    } else {
+        site_.emplace(loop_, shared_, config, [this] { publish(); });
+    }
+    publish();
     period_.disarm();
     if (config.sr_check_period != 0ms) {
         period_.arm<&PositionSampler::on_period>(loop_, std::max(config.sr_check_period, kShortestPeriod), this, true);
@@ -74,7 +84,7 @@ void PositionSampler::configure(const Config &config) {
 void PositionSampler::find_gap() {
     NodeObservation seen;
     const int primary = shared_.primary_node();
-    if (primary < 0 || !shared_.read_observation(primary, seen)) {
+    if (primary < 0 || has_standby_leader_ || !shared_.read_observation(primary, seen)) {
         return;
     }
     const uint64_t answers = shared_.answers(primary);
@@ -99,40 +109,79 @@ void PositionSampler::on_period() {
         servers->sample_positions();
     }
     commits_.on_period();
+    watch_other_site();
+}
+
+void PositionSampler::watch_other_site() {
+    if (!site_) {
+        return;
+    }
+    site_->on_period();
+    if (const char *query = site_->receipt_query(); query != nullptr && has_standby_leader_) {
+        NodeServers &leader = *servers_[static_cast<size_t>(table_.primary())];
+        if ((leader.refused_functions() & ServerFunction::wal_receiver) == 0) {
+            leader.ask(query, [this](const PGresult &answer) { site_ ? site_->take_receipt(answer) : void(); });
+        }
+    }
 }
 
 void PositionSampler::on_lsn(int node, const LsnSample &sample) {
     note_primary();
-    table_.take_lsn(node, sample);
-    commits_.on_lsn(node, sample);
+    LsnSample taken = sample;
+    taken.flushed_lsn = has_standby_leader_ ? sample.lsn : sample.flushed_lsn;
+    table_.take_lsn(node, taken);
+    commits_.on_lsn(node, taken);
     publish();
+}
+
+// A leader that has left recovery gets the other role too, so that the table discards its sample.
+PositionSample PositionSampler::as_primary(PositionSample leader) const {
+    leader.in_recovery = !leader.in_recovery;
+    leader.flushed_lsn = leader.lsn;
+    if (leader.timeline == 0) { // it receives nothing at present
+        leader.timeline = table_.positions()[static_cast<size_t>(table_.primary())].timeline;
+    }
+    return leader;
 }
 
 void PositionSampler::on_position(int node, const PositionSample &sample) {
     note_primary();
+    if (site_) {
+        site_->take_node(node, sample);
+    }
+    if (node == table_.primary()) {
+        take_primary(node, has_standby_leader_ ? as_primary(sample) : sample);
+    } else {
+        table_.take(node, sample);
+        synchronous_.take_standby(node, sample);
+    }
+    publish();
+}
+
+void PositionSampler::take_primary(int node, const PositionSample &sample) {
     // A standby must not count as fresh by a position from before the inherited commits were known.
-    if (node == table_.primary() && !sample.in_recovery && !shared_.table_marks().has_inherited.load()) {
+    if (!sample.in_recovery && !shared_.table_marks().has_inherited.load()) {
         commits_.inherit_commits();
     } else {
         table_.take(node, sample);
     }
     synchronous_.take_standby(node, sample);
-    if (node == table_.primary() && !sample.in_recovery && sample.lsn != 0) {
-        const FunctionSet refused = servers_[static_cast<size_t>(node)]->refused_functions();
-        // Without its timeline, a position is only reported. It must not count as accepted unless it is flushed.
-        shared_.note_primary_position(
-            {.node = node,
-             .server = sample.servers.first(),
-             .timeline = (refused & ServerFunction::flush_position) == 0 ? sample.timeline : 0,
-             .lsn = sample.flushed_lsn,
-             .answered_monotonic_us = monotonic_now_us()});
-        // Without synchronous_standby_names, replication would seem asynchronous. So the last known set stays.
-        if ((refused & ServerFunction::current_setting) == 0) {
-            synchronous_sampled_at_ = std::chrono::microseconds(sample.queried_us);
-            synchronous_.take_primary(table_, sample, promotes_standbys_);
-        }
+    if (sample.in_recovery || sample.lsn == 0) {
+        return;
     }
-    publish();
+    const FunctionSet refused = servers_[static_cast<size_t>(node)]->refused_functions();
+    // Without its timeline, a position is only reported. It must not count as accepted unless a primary has flushed it.
+    const bool is_flushed = (refused & ServerFunction::flush_position) == 0 && !has_standby_leader_;
+    shared_.note_primary_position({.node = node,
+                                   .server = sample.servers.first(),
+                                   .timeline = is_flushed ? sample.timeline : 0,
+                                   .lsn = sample.flushed_lsn,
+                                   .answered_monotonic_us = monotonic_now_us()});
+    // Without synchronous_standby_names, replication would seem asynchronous. So the last known set stays.
+    if ((refused & ServerFunction::current_setting) == 0 && !has_standby_leader_) {
+        synchronous_sampled_at_ = std::chrono::microseconds(sample.queried_us);
+        synchronous_.take_primary(table_, sample, promotes_standbys_);
+    }
 }
 
 void PositionSampler::on_settings(int node, ServerSettings settings, int64_t queried_us) {
@@ -165,6 +214,7 @@ void PositionSampler::note_primary() {
     // While there is no primary, the table is kept: the standbys' positions relative to the former primary stay valid.
     if (primary >= 0 && (primary != table_.primary() || snapshot.epoch != table_.epoch())) {
         table_.restart(primary, snapshot.epoch);
+        has_standby_leader_ = snapshot.standby_leader;
         settings_.follow(primary);
         publish();
     }
@@ -181,6 +231,9 @@ void PositionSampler::publish() {
         }
         settings_.describe(static_cast<int>(i), now);
         now.refused = servers_[i]->refused_functions();
+        if (site_) {
+            site_->describe(static_cast<int>(i), now);
+        }
         if (!(now == published_[i])) {
             shared_.publish_position(static_cast<int>(i), now);
             const NodePosition before = std::exchange(published_[i], now);

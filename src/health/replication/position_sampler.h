@@ -3,6 +3,8 @@
 //
 // All servers are queried at the same moment, each over its own connection (NodeServers). Each answer is published when
 // it arrives. PositionTable interprets the answers. CommitSampler adds short queries on demand.
+//
+// A standby leader counts as a primary that has written what it has replayed. OtherSiteWatch adds the other site.
 #pragma once
 
 #include "common/event_loop.h"
@@ -10,6 +12,7 @@
 #include "health/checks/address_book.h"
 #include "health/replication/commit_sampler.h"
 #include "health/replication/node_servers.h"
+#include "health/replication/other_site_watch.h"
 #include "health/replication/position_table.h"
 #include "health/replication/settings_comparison.h"
 #include "health/replication/synchronous_watch.h"
@@ -34,6 +37,7 @@ class PositionSampler final : private PositionConnection::Owner {
     // Call this after the configuration or a node's addresses have changed.
     void configure(const Config &config);
     void retry_refused_functions();
+    bool awaits_other_site() const { return site_ && site_->awaits_first_answer(); }
 
   private:
     void on_period();
@@ -42,6 +46,9 @@ class PositionSampler final : private PositionConnection::Owner {
     void on_position_lost(int node) override;
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
     void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
+    void take_primary(int node, const PositionSample &sample);
+    PositionSample as_primary(PositionSample leader) const;
+    void watch_other_site();
     void note_primary();
     void find_gap();
     void publish();
@@ -51,6 +58,8 @@ class PositionSampler final : private PositionConnection::Owner {
     const AddressBook &addresses_;
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
+    bool has_standby_leader_ = false; // the table's primary is one
+    std::optional<OtherSiteWatch> site_;
     SynchronousWatch synchronous_;
     std::chrono::nanoseconds synchronous_sampled_at_{0};
     std::chrono::nanoseconds longest_spacing_{0}; // between two samples of the primary, without a gap

@@ -123,6 +123,7 @@ void PositionTable::take_primary(const PositionSample &sample) {
         sample.flushed_pages_only ? std::min(flushed_record_lsn_, sample.flushed_lsn) : sample.flushed_lsn;
     position(primary_).lsn = sample.lsn;
     position(primary_).flushed_lsn = sample.flushed_lsn;
+    position(primary_).received_lsn = sample.received_lsn; // of a standby leader
     position(primary_).timeline = sample.timeline;
     position(primary_).sampled_monotonic_us = sample.queried_us;
     note_senders(sample.senders);

@@ -49,8 +49,9 @@ struct PositionSample {
     bool cancels_reads = false;
     int64_t reported_lag_us = -1; // without `lsn`, the lag according to Aurora; -1 if unknown
 
-    // Set only for a primary:
     std::vector<WalSenderRow> senders = {};
+
+    // Set only for a primary:
     bool has_senders = false; // also without pg_monitor
     // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
     std::vector<std::string> hidden_candidates = {};

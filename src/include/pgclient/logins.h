@@ -28,6 +28,9 @@ struct ServerLogin {
 // Returns the login that operations use on every server.
 ServerLogin admin_login(const Config &config);
 
+// Returns the login for replication connections to the other site.
+ServerLogin replication_login(const Config &config);
+
 // Returns the login for `purpose`. If sr_check_user or cluster_admin_user is unset, the health check's user and
 // password are used instead.
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend);

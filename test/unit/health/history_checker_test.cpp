@@ -30,6 +30,17 @@ struct Pair {
     }
 };
 
+TEST(a_standby_may_be_ahead_of_a_standby_leader) {
+    Pair ahead(2);
+    ahead.evidence = HistoryEvidence(2, ahead.now_us, true);
+    ahead.check(2);
+    ahead.sample(1100, 1000);
+    assert_true(ahead.sample(1100, 1000) == HistoryVerdict::same_number);
+    assert_true(ahead.sample(1100, 1100) == HistoryVerdict::follows);
+    const std::vector<std::string> row{"400", "", "", "", "t", "f"};
+    assert_false(compare_wal({.replayed_lsn = 500}, row, true)->differs);
+}
+
 TEST(positions_give_a_verdict_without_privileges) {
     Pair behind(1);
     assert_true(behind.sample(500, 1000) == HistoryVerdict::unknown);

@@ -143,19 +143,20 @@ TEST(failed_logins_and_queries_are_classified) {
 TEST(the_attempt_reads_system_identifier_and_timeline) {
     ProbeFixture f;
     f.run({kLoggedIn, answer({"f", "7720152938547856162", "0000000A0000000000000004", "9", "", "", "77", "ANY 1 (a)",
-                              "900", "", "4294967300"})});
+                              "900", "", "4294967300", "", ""})});
     const AttemptResult primary = f.result;
-    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "streaming", "", " ", "", "", ""})});
+    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "streaming", "", " ", "", "", "", "db1", "5433"})});
     const AttemptResult standby = f.result;
-    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "", "", "", "", "", ""})});
+    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "", "", "", "", "", "", "", ""})});
     const AttemptResult secretive = f.result;
-    f.run({answer({"t", "a", "b", "-1", "99999999999999", "stopping", "x", "(", "x", "x", "x"})});
+    f.run({answer({"t", "a", "b", "-1", "99999999999999", "stopping", "x", "(", "x", "x", "x", "x", "x"})});
     const AttemptResult nonsense = f.result;
     assert_true(primary.system_identifier == 7720152938547856162ULL && primary.timeline == 10 && primary.server == 77);
     assert_true(primary.lsn == 900 && primary.next_xid == 4294967300);
     assert_true(primary.replication == ReplicationMode::synchronous);
     assert_true(standby.replication == ReplicationMode::asynchronous);
     assert_true(standby.timeline == 3 && standby.receiver_pid == 4711 && standby.streaming == true);
+    assert_true(standby.source.host.view() == "db1" && standby.source.port == 5433 && nonsense.source == WalSource());
     assert_true(secretive.receiver_pid == 4711 && !secretive.streaming.has_value());
     assert_true(nonsense.outcome == CheckOutcome::answered && nonsense.system_identifier == 0);
     assert_true(nonsense.timeline == 0 && nonsense.receiver_pid == 0 && nonsense.streaming == false);
