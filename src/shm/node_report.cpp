@@ -97,6 +97,7 @@ NodeReport report_of_node(const SharedState &shared, int index, int primary) {
     node.attaches = shared.attaches(index);
     set_lag(shared, primary, node);
     set_site_lag(node);
+    node.is_in_standby_cluster = shared.other_site_state().contact != OtherSiteState::Contact::unknown;
     return node;
 }
 
@@ -129,6 +130,14 @@ std::string NodeReport::servers_remark() const {
     return position.servers.has_several()
                ? fmt::format("{} standbys answer at this address, and the highest lag counts", position.servers.size())
                : std::string();
+}
+
+std::string NodeReport::site_lag_remark() const {
+    if (!position.exceeds_site_lag || !is_up()) {
+        return {};
+    }
+    return site_lag_us ? fmt::format("serves no reads: it is {} s behind the other site", *site_lag_us / 1'000'000)
+                       : "serves no reads: its lag behind the other site is not known";
 }
 
 std::string_view role_name(const NodeSnapshot &node) {

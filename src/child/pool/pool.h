@@ -350,6 +350,7 @@ class Pools {
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 
     // pool_pause.cpp
+    void forget_reported_role();
     void leave_promoted_standby();
     void follow_primary_server(int former);
     void check_server_of(ServerConnection &server);
@@ -411,6 +412,7 @@ class Pools {
     Worker &worker_;
     Borrowers &borrowers_;
     int primary_ = -1;
+    bool has_standby_leader_ = false; // as at the last on_nodes_changed()
     CancelRequests cancels_;
     ShutdownCheck shutdown_check_;
     HeldReplies held_replies_;

@@ -11,6 +11,8 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "common/clock.h"
+#include "config/other_site.h"
 
 #include <algorithm>
 #include <chrono>
@@ -35,6 +37,7 @@ constexpr int64_t kSuspectMs = 1000;
 
 ClientError Pools::unavailable_error(std::string_view limit) const {
     ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
+    const std::string primary = is_standby_cluster(worker_.config()) ? "standby leader" : "primary";
     if (isolated()) {
         error = worker_.write_mandate().mandate_over_error();
     } else if (hold_.has(kHoldPause)) {
@@ -45,13 +48,13 @@ ClientError Pools::unavailable_error(std::string_view limit) const {
     } else if (hold_.has(kHoldSwitchover)) {
         error.message = "the primary is unavailable during a switchover";
     } else if (hold_.has(kHoldRestart)) {
-        error.message = "the primary is being restarted";
+        error.message = "the " + primary + " is being restarted";
     } else if (hold_.has(kHoldFailover)) {
-        error.message = "the primary is unavailable during a failover";
+        error.message = "the " + primary + " is unavailable during a failover";
     } else if (hold_.has(kHoldUpgrade)) {
         error.message = "pgbalancer is being upgraded";
     } else {
-        error.message = "no primary is available";
+        error.message = "no " + primary + " is available";
         error.detail =
             worker_.shared().in_maintenance() ? "Maintenance mode is on, so there is no automatic failover." : "";
         error.hint = "Check the nodes with \"bctl nodes\".";
@@ -308,7 +311,12 @@ void Pools::on_nodes_changed() {
     const Topology &nodes = worker_.topology();
     const int before = std::exchange(primary_, nodes.primary());
     const int former = before == primary_ ? -1 : before;
-    if (before != primary_) {
+    const bool has_other_role =
+        std::exchange(has_standby_leader_, nodes.has_standby_leader()) != nodes.has_standby_leader();
+    if (has_other_role) {
+        forget_reported_role();
+    }
+    if ((before != primary_ || has_other_role) && !has_standby_leader_) {
         leave_promoted_standby();
     }
     // Free connections come first, because a session that loses its connection asks for another at once.
@@ -336,6 +344,17 @@ void Pools::on_nodes_changed() {
     // The other sessions choose a node again. Their standby may be out of use, or may now be other servers.
     reroute_waiters([this](const Subpool &subpool) { return !is_primary(subpool); });
     abort_reads_on_unused_nodes();
+}
+
+// When a site becomes a standby cluster or takes over, the value of in_hot_standby for clients changes on all nodes.
+void Pools::forget_reported_role() {
+    const int64_t now_us = monotonic_now_us();
+    replacements_.renew(
+        {{.why = Renewal::configuration, .time_us = now_us}, {.why = Renewal::node, .time_us = now_us}});
+    for (const auto &[key, pool] : pools_) {
+        worker_.shared().publish_greeting(pool->row(), 0, {});
+        worker_.shared().publish_greeting(pool->row(), kDefaultGreeting, {});
+    }
 }
 
 // Standby sessions must neither write to nor load the new primary. Their open transactions there are lost.
@@ -404,7 +423,7 @@ void Pools::check_server_of(ServerConnection &server) {
 }
 
 void Pools::on_read_only_error(ServerConnection &server) {
-    if (server.node() != primary_) {
+    if (server.node() != primary_ || has_standby_leader_) {
         return;
     }
     const std::string *in_hot_standby = server.reported()->find("in_hot_standby"); // since PostgreSQL 14

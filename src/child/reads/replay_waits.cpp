@@ -1,5 +1,6 @@
 #include "child/reads/replay_waits.h"
 
+#include "child/reads/site_lag_limit.h"
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
 
@@ -111,6 +112,8 @@ void ReplayWaits::resume_all() {
         Session *session = worker_.find(waiter.session);
         if (session != nullptr && waiter.read.awaits == Read::Awaits::standby) {
             resume_standby_session(*session, waiter.read.deadline_us);
+        } else if (session != nullptr && waiter.read.awaits == Read::Awaits::site_lag_error) {
+            fail_for_site_lag(*session);
         } else if (session != nullptr) {
             resumed_ = session;
             resumed_read_ = waiter.read;

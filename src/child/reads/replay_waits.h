@@ -26,7 +26,7 @@ class ReplayWaits {
 
     // What stays the same while a read is routed again and again.
     struct Read {
-        enum class Awaits : uint8_t { nothing, confirmation, mark, position, standby };
+        enum class Awaits : uint8_t { nothing, confirmation, mark, position, standby, site_lag_error };
         uint64_t random = 0;    // for decide_route()
         int64_t arrival_us = 0; // 0 until it is needed
         int64_t deadline_us = 0;

@@ -108,7 +108,13 @@ class StandbyChoice {
     bool needs_commits() const { return memory_.strict || !memory_.stale; }
     bool reaches_primary() const { return nodes_.has_primary() && !nodes_.isolated(); }
     bool may_use_primary() const {
-        return session_.pool()->target().sessions == SessionTarget::prefer_standby && reaches_primary();
+        return session_.pool()->target().sessions == SessionTarget::prefer_standby && reaches_primary() &&
+               !nodes_.has_standby_leader();
+    }
+    // A standby leader serves standby sessions as any standby does.
+    bool is_usable_leader(int index) const {
+        return index == nodes_.primary() && nodes_.has_standby_leader() && reaches_primary() &&
+               !nodes_[index].leaving && !(nodes_[index].exceeds_site_lag && session_.logged_in());
     }
     // Unlike the primary's flush position, this covers commits with synchronous_commit = off.
     bool has_known_writes(const RoutingNode &node) const {
@@ -120,7 +126,7 @@ class StandbyChoice {
                nodes_[index].id == widened(memory_.redirect.node_id);
     }
     bool is_reachable(int index) const {
-        return nodes_[index].standby && !nodes_[index].silent &&
+        return (nodes_[index].standby || is_usable_leader(index)) && !nodes_[index].silent &&
                worker_.pools().accepts_read(*session_.pool(), index, false);
     }
     bool lags(int index) const;
@@ -142,7 +148,7 @@ class StandbyChoice {
 
 // If the primary can serve the session, a standby that is further behind than the wait lasts is not worth waiting for.
 bool StandbyChoice::lags(int index) const {
-    return worker_.routing().balancing().lags(nodes_[index]) ||
+    return (index != nodes_.primary() && worker_.routing().balancing().lags(nodes_[index])) ||
            (may_use_primary() && needs_commits() && nodes_[index].proven_lag_us > limit_us());
 }
 
@@ -150,7 +156,7 @@ bool StandbyChoice::lags(int index) const {
 const char *StandbyChoice::obstacle(int index) const {
     const RoutingNode &node = nodes_[index];
     if (!is_reachable(index)) {
-        return node.leaving ? "is out of service" : "is not available";
+        return node.leaving ? "is out of service" : node.exceeds_site_lag ? "lags too much" : "is not available";
     }
     if (node.weight <= 0 && !is_named(index)) {
         return "has the weight 0";
@@ -210,18 +216,19 @@ int StandbyChoice::choose() {
     }
     const bool falls_back = may_use_primary() && is_late();
     if (const int node = nodes_.any_standby() && !falls_back ? node_with_snapshot(session_) : -1;
-        node >= 0 && (node == nodes_.primary() ? may_use_primary() : is_reachable(node))) {
+        node >= 0 && (is_reachable(node) || (node == nodes_.primary() && may_use_primary()))) {
         return keep(node);
     }
     if (const int ready = is_patient() ? -1 : pick(true); ready >= 0) {
         return keep(ready);
     }
     const int own = has_own ? memory_.chosen : keep(pick(false));
-    return falls_back || (own < 0 && may_use_primary()) ? nodes_.primary() : own;
+    const bool has_last_resort = may_use_primary() || is_usable_leader(nodes_.primary()); // whatever its weight
+    return falls_back || (own < 0 && has_last_resort) ? nodes_.primary() : own;
 }
 
 Route StandbyChoice::route_to(int index) const {
-    if (index >= 0 && index != nodes_.primary()) {
+    if (index >= 0 && (index != nodes_.primary() || nodes_.has_standby_leader())) {
         return {.node = index, .reason = is_named(index) ? RouteReason::preference : RouteReason::balanced};
     }
     RouteReason reason = nodes_.any_standby() ? RouteReason::unusable : RouteReason::single;
@@ -237,7 +244,8 @@ Route StandbyChoice::route_to(int index) const {
 ClientError StandbyChoice::error(int index) const {
     std::string detail;
     for (int i = 0; i < nodes_.size(); i++) {
-        if (i != nodes_.primary() && names_node(nodes_[i].id) && (session_.server() == nullptr || i == index)) {
+        if ((i != nodes_.primary() || nodes_.has_standby_leader()) && names_node(nodes_[i].id) &&
+            (session_.server() == nullptr || i == index)) {
             const char *why = obstacle(i);
             detail += fmt::format("Node {} {}. ", nodes_[i].id,
                                   why != nullptr ? why : "is not known to have all earlier commits");

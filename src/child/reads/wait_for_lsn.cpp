@@ -111,7 +111,7 @@ bool is_lsn_flushed(Worker &worker, const LsnWait &wait) {
         if (!worker.shared().read_position(i, position)) {
             continue;
         }
-        if (wait.mode == LsnWait::Mode::primary_flush
+        if (wait.mode == LsnWait::Mode::primary_flush || nodes.has_standby_leader()
                 ? i == nodes.primary() && (position.refused & ServerFunction::flush_position) == 0 &&
                       position.flushed_lsn >= wait.lsn
                 : nodes[i].standby && nodes[i].visible_lsn != 0 &&
@@ -190,7 +190,8 @@ Result<std::string_view> wait_for_lsn(Session &session, PoolerSettings &settings
     const int64_t now_us = monotonic_now_us();
     const int64_t arrival_us = resumed != nullptr ? resumed->arrival_us : now_us;
     int64_t left_us = wait->timeout_us - (now_us - arrival_us);
-    if (wait->mode == LsnWait::Mode::standby_replay) {
+    // A primary has any position that a client can know. A standby leader may lack it, so it is awaited in any mode.
+    if (wait->mode == LsnWait::Mode::standby_replay && (!nodes.has_standby_leader() || is_lsn_flushed(worker, *wait))) {
         if (runs_on_standby(session) && session.server()->busy() &&
             nodes[session.server()->node()].visible_lsn < wait->lsn) {
             return Error{"WAIT FOR LSN cannot wait in a transaction that is open on a standby", "25001"};

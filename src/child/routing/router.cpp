@@ -129,7 +129,7 @@ bool Choice::eligible(int index, const Candidates &candidates) const {
         return candidates.standbys && (node.weight > 0 || candidates.unweighted) &&
                (!candidates.fresh_only || is_fresh_enough(index));
     }
-    return candidates.primary && index == nodes_.primary() && node.up && !nodes_.isolated() &&
+    return candidates.primary && index == nodes_.primary() && node.up && !nodes_.isolated() && !node.exceeds_site_lag &&
            (node.weight > 0 || candidates.unweighted);
 }
 

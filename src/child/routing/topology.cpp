@@ -1,6 +1,7 @@
 #include "child/routing/topology.h"
 
 #include "config/config.h"
+#include "config/other_site.h"
 #include "shm/shared_state.h"
 
 #include <algorithm>
@@ -12,6 +13,11 @@ namespace {
 
 // pg_reload_conf() only sends a signal. The server's processes get this much time to apply the new settings.
 constexpr int64_t kReloadTakesUs = 1'000'000;
+
+bool is_beyond_site_limit(const SharedState &shared, int index) {
+    NodePosition position;
+    return shared.read_position(index, position) && position.exceeds_site_lag;
+}
 
 } // namespace
 
@@ -27,7 +33,7 @@ bool Topology::refresh(const SharedState &shared, const Config &config, bool for
     }
     nodes_generation_ = nodes;
     positions_generation_ = positions;
-    if (new_nodes) {
+    if (new_nodes || (is_standby_cluster(config) && has_site_lag_changed(shared))) {
         version_++;
         follow_primary(shared, was_switching_over || is_switching_over_);
         read_nodes(shared, config);
@@ -36,6 +42,15 @@ bool Topology::refresh(const SharedState &shared, const Config &config, bool for
         config.sr_check_period.count() > 0 && !(config.sr_check_user.empty() && config.health_check_user.empty());
     read_positions(shared);
     return true;
+}
+
+bool Topology::has_site_lag_changed(const SharedState &shared) const {
+    for (int i = 0; i < size(); i++) {
+        if ((*this)[i].exceeds_site_lag != is_beyond_site_limit(shared, i)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 // Notices that another server is the primary. Call it while `nodes_` still describes the time before.
@@ -74,6 +89,7 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         primary_ = primary;
     }
     standbys_ = 0;
+    any_exceeds_site_lag_ = false;
     for (int i = 0; i < size(); i++) {
         RoutingNode &node = nodes_[static_cast<size_t>(i)];
         NodeSnapshot snapshot;
@@ -92,8 +108,10 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         node.silent = node.silent && node.up;
         node.refuses_logins = snapshot.refuses_logins;
         node.many_servers = snapshot.many_servers;
+        node.exceeds_site_lag = is_standby_cluster(config) && is_beyond_site_limit(shared, i);
+        any_exceeds_site_lag_ |= node.exceeds_site_lag;
         node.standby = node.up && snapshot.role == NodeRole::standby && !snapshot.unconfirmed && i != primary_ &&
-                       (!isolated_ || config.no_quorum_reads);
+                       !node.exceeds_site_lag && (!isolated_ || config.no_quorum_reads);
         // On a node that only refuses new connections, running work may finish, as on a draining node.
         const bool quarantined = snapshot.status == NodeStatus::quarantined;
         node.out = snapshot.status == NodeStatus::detached || (quarantined && !snapshot.refuses_logins) ||
@@ -106,6 +124,7 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         if (i == primary) {
             primary_epoch_ = snapshot.epoch;
             primary_moves_ = snapshot.moves;
+            has_standby_leader_ = snapshot.standby_leader;
         }
     }
 }

@@ -19,12 +19,13 @@ struct Config;
 struct RoutingNode {
     NodeNumber id{0}; // N of backend_*N
     bool up = false;
-    bool standby = false;        // the node is a standby that is up and may get reads
-    bool leaving = false;        // the node is being taken out of service, or is out; nothing new starts on it
-    bool out = false;            // as `leaving`, and running work on the node must end now
-    bool silent = false;         // the node's machine does not answer this worker
-    bool refuses_logins = false; // the node serves open connections but refuses new ones, so keep the open ones
-    double weight = 0;           // 0 with the tag noloadbalance
+    bool standby = false;          // the node is a standby that is up and may get reads
+    bool leaving = false;          // the node is being taken out of service, or is out; nothing new starts on it
+    bool out = false;              // as `leaving`, and running work on the node must end now
+    bool silent = false;           // the node's machine does not answer this worker
+    bool refuses_logins = false;   // the node serves open connections but refuses new ones, so keep the open ones
+    bool exceeds_site_lag = false; // see NodePosition; such a node is not `standby`
+    double weight = 0;             // 0 with the tag noloadbalance
     // A standby has replayed everything written before this time. 0 if unknown, or measured against another primary.
     int64_t fresh_until_us = 0;
     // A standby has replayed the primary's WAL up to this position. 0 if unknown, or from another primary.
@@ -79,6 +80,9 @@ class Topology {
     void assume_primary(int index) { primary_ = index; }
     // Whether the cluster has a primary now.
     bool has_primary() const { return has_primary_; }
+    // Whether primary() is a standby leader, and whether standby_cluster_max_lag keeps reads off some node.
+    bool has_standby_leader() const { return has_standby_leader_; }
+    bool any_exceeds_site_lag() const { return any_exceeds_site_lag_; }
     // Whether some standby may get reads. If not, there is no routing decision to make.
     bool any_standby() const { return standbys_ > 0; }
     int standbys() const { return standbys_; }
@@ -129,6 +133,7 @@ class Topology {
 
   private:
     void read_nodes(const SharedState &shared, const Config &config);
+    bool has_site_lag_changed(const SharedState &shared) const;
     void follow_primary(const SharedState &shared, bool is_switchover);
     void read_positions(const SharedState &shared);
     void compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary, int64_t reload_us);
@@ -148,6 +153,8 @@ class Topology {
     int primary_ = -1;
     int standbys_ = 0;
     bool has_primary_ = false;
+    bool has_standby_leader_ = false;
+    bool any_exceeds_site_lag_ = false;
     bool isolated_ = false; // this pgbalancer does not hold the right to write; see WriteMandate
     bool positions_expected_ = false;
 };

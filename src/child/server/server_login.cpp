@@ -202,7 +202,7 @@ static bool is_citus_standby(const SharedState &shared, int node) {
     NodePosition position;
     NodeSnapshot snapshot;
     return node != kPlainNode && shared.read_position(node, position) && position.has_citus &&
-           shared.read_node(node, snapshot) && snapshot.role == NodeRole::standby;
+           shared.read_node(node, snapshot) && snapshot.is_in_recovery();
 }
 
 // Citus sends a subquery's result to the coordinator's address, which is the primary's. A standby that reads its own
@@ -677,7 +677,8 @@ size_t ServerConnection::process_login(std::string_view data) {
 bool ServerConnection::has_reached_demoted_primary(const ParameterSet::Entries &reported) const {
     const auto is_standby = [](const auto &entry) { return entry.name == "in_hot_standby" && entry.value == "on"; };
     NodeObservation seen;
-    return node_ == pools_.primary() && std::ranges::any_of(reported, is_standby) &&
+    return node_ == pools_.primary() && !worker_.topology().has_standby_leader() &&
+           std::ranges::any_of(reported, is_standby) &&
            std::ranges::none_of(worker_.config().backends, &BackendConfig::always_primary) &&
            worker_.shared().read_observation(node_, seen) && seen.outcome != CheckOutcome::alive;
 }

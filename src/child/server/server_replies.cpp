@@ -600,10 +600,11 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
 }
 
 // Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
-// the server connection and not the session. A standby session gets the true value.
+// the server connection and not the session. A standby session, and any in a standby cluster, gets the true value.
 std::string_view ServerConnection::client_visible_value(std::string_view name, std::string_view value) const {
-    return name == "in_hot_standby" && !pools_.is_on_primary(*this) && pool_.routes_reads() ? std::string_view("off")
-                                                                                            : value;
+    const bool is_hidden = name == "in_hot_standby" && !pools_.is_on_primary(*this) && pool_.routes_reads() &&
+                           !worker_.topology().has_standby_leader();
+    return is_hidden ? std::string_view("off") : value;
 }
 
 } // namespace pgbalancer

@@ -4,6 +4,7 @@
 // it handles the same message again later. So each step must be safe to repeat.
 #include "child/session/statement.h"
 
+#include "child/reads/site_lag_limit.h"
 #include "child/session/local_resets.h"
 #include "child/session/serving_worker.h"
 #include "child/settings/leftover_settings.h"
@@ -378,6 +379,9 @@ bool Session::lease(std::string_view data) {
 bool Session::request_server(std::string_view data) {
     if (!std::exchange(repeats_request_, false)) {
         waiting_since_ms_ = worker.turn_ms();
+    }
+    if (worker.topology().any_exceeds_site_lag() && stops_for_site_lag(*this)) [[unlikely]] {
+        return false;
     }
     if (pool_->is_for_standbys() && !place_standby_session(*this)) [[unlikely]] {
         return false;

@@ -1,4 +1,5 @@
 // waits.cpp: dropping waits, cancel requests and holds, and the check that each wait will end.
+#include "child/reads/site_lag_limit.h"
 #include "child/session/serving_worker.h"
 #include "common/assertion.h"
 
@@ -139,7 +140,7 @@ bool Session::may_start() {
         await(Wait::hold);
         return false;
     }
-    return true;
+    return !worker.topology().any_exceeds_site_lag() || !stops_for_site_lag(*this);
 }
 
 // -- Cancel requests.

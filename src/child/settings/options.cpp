@@ -7,7 +7,7 @@
 #include "common/clock.h"
 #include "common/text.h"
 #include "shm/names.h"
-#include "shm/node_layout.h"
+#include "shm/node_report.h"
 #include "sql/parsed_commands.h"
 
 #include <algorithm>
@@ -37,14 +37,17 @@ constexpr std::string_view kTicket = "pgbalancer.ticket";
 
 // Builds the query for the primary's WAL insert position, which also covers commits that did not wait for the disk. The
 // server reads the system identifier from a file, so the query asks for it only if it is unknown (0).
-std::string wal_position_query(uint64_t system_identifier) {
+// A standby leader has its replay position instead. It cannot name a WAL file, so its timeline comes from `nodes`.
+std::string wal_position_query(uint64_t system_identifier, const Topology &nodes) {
     const std::string identifier = system_identifier != 0
                                        ? std::to_string(system_identifier)
                                        : "(SELECT system_identifier FROM pg_catalog.pg_control_system())";
-    return "SELECT pg_catalog.pg_wal_lsn_diff(l, '0/0'), pg_catalog.pg_walfile_name(l), "
-           "pg_catalog.current_setting('wal_block_size'), "
-           "pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')), " +
-           identifier + " FROM pg_catalog.pg_current_wal_insert_lsn() l";
+    const bool is_standby = nodes.has_standby_leader();
+    return fmt::format(
+        "SELECT pg_catalog.pg_wal_lsn_diff(l, '0/0'), {}, pg_catalog.current_setting('wal_block_size'), "
+        "pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')), {} FROM pg_catalog.{}() l",
+        is_standby ? fmt::format("'{:08X}'", nodes.timeline()) : "pg_catalog.pg_walfile_name(l)", identifier,
+        is_standby ? "pg_last_wal_replay_lsn" : "pg_current_wal_insert_lsn");
 }
 
 // Parses the answer to wal_position_query(). Returns an empty ticket if the answer is invalid.
@@ -189,7 +192,8 @@ const WalTicket &PoolerOptions::current_ticket() {
 
 void PoolerOptions::query_ticket(Session &session) {
     make_state().ticket.ask(monotonic_now_us());
-    run_own_query(session, {.sql = wal_position_query(session.worker.shared().system_identifier())},
+    run_own_query(session,
+                  {.sql = wal_position_query(session.worker.shared().system_identifier(), session.worker.topology())},
                   [](Session &same, OwnAnswer &answer) { same.options.on_ticket(same, answer); });
 }
 
@@ -253,7 +257,9 @@ void PoolerOptions::note_node(Session &session) {
     }
     wanted->note_executing_node(
         session.pool()->is_plain() ? session.server()->address_text() : address_of(node),
-        name_of(session.worker.pools().is_on_primary(*session.server()) ? NodeRole::primary : NodeRole::standby),
+        node.standby_leader
+            ? role_name(node)
+            : name_of(session.worker.pools().is_on_primary(*session.server()) ? NodeRole::primary : NodeRole::standby),
         route_reason(session));
 }
 

@@ -52,7 +52,7 @@ const char *seen_role_text(const NodeObservation &seen) {
 
 // Formats a standby's lag in seconds. An unknown lag is shown as NULL.
 PoolerCell lag_text(const NodeReport &node, std::optional<int64_t> lag_us) {
-    if (node.is_primary) {
+    if (node.takes_writes()) {
         return "0";
     }
     return lag_us ? PoolerCell(ratio_text(static_cast<double>(*lag_us), 1e6)) : std::nullopt;
@@ -78,19 +78,19 @@ PoolerRows node_rows(const CommandContext &context, std::string_view) {
         const NodeSnapshot &node = report.snapshot;
         const auto index = static_cast<size_t>(report.index);
         rows.push_back({node.id, node.hostname.view(), node.port, name_of(node.status), seen_status_text(report),
-                        ratio_text(weight_of(report.index), weights), name_of(node.role), seen_role_text(report.seen),
+                        ratio_text(weight_of(report.index), weights), role_name(node), seen_role_text(report.seen),
                         report.totals.selects, bool_text(report.index == context.route.chosen),
-                        report.lag_bytes ? PoolerCell(*report.lag_bytes) : std::nullopt,
+                        report.shown_lag_bytes() ? PoolerCell(*report.shown_lag_bytes()) : std::nullopt,
                         report.position.replication_state.view(), report.position.replication_sync_state.view(),
-                        time_text(node.last_status_change_us), lag_text(report, report.lag_us),
-                        lag_text(report, report.staleness_us),
+                        time_text(node.last_status_change_us), lag_text(report, report.shown_lag_us()),
+                        lag_text(report, report.is_in_standby_cluster ? report.site_lag_us : report.staleness_us),
                         index < backends.size() ? backends[index].tags.text() : ""});
     }
     return rows;
 }
 
 PoolerRow node_columns(const NodeSnapshot &node) {
-    return {node.id, node.hostname.view(), node.port, name_of(node.status), name_of(node.role)};
+    return {node.id, node.hostname.view(), node.port, name_of(node.status), role_name(node)};
 }
 
 constexpr std::string_view kHealthCheckColumns =
@@ -229,7 +229,7 @@ PoolerRows route_rows(const CommandContext &context, std::string_view) {
             const uint64_t count = sum(
                 shared, i, [reason](auto &counters) -> auto & { return counters.routed[reason]; });
             if (count > 0) {
-                rows.push_back({node.id, node.hostname.view(), node.port, name_of(node.role),
+                rows.push_back({node.id, node.hostname.view(), node.port, role_name(node),
                                 route_reason_text(static_cast<RouteReason>(reason)), count});
             }
         }
@@ -345,7 +345,7 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
         return {PoolerRow{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason, probe, remedy}};
     }
     const NodeSnapshot node = snapshot_of(worker.shared(), route.node);
-    return {PoolerRow{node.id, node.hostname.view(), node.port, name_of(node.role), reason, probe, remedy}};
+    return {PoolerRow{node.id, node.hostname.view(), node.port, role_name(node), reason, probe, remedy}};
 }
 
 // -- The configuration and the watchdog.

@@ -56,6 +56,7 @@ struct NodeReport {
     NodeDetails details;
     NodeLogins logins;
     bool is_primary = false; // the node has the primary's place; see is_standby_leader()
+    bool is_in_standby_cluster = false;
     uint64_t detaches = 0;
     uint64_t attaches = 0;
 
@@ -80,6 +81,11 @@ struct NodeReport {
     bool exceeds_site_lag(std::chrono::milliseconds limit) const {
         return limit.count() != 0 && position.exceeds_site_lag;
     }
+    // The lag that reports show: behind the primary that takes the writes, wherever that is.
+    std::optional<uint64_t> shown_lag_bytes() const { return is_in_standby_cluster ? site_lag_bytes : lag_bytes; }
+    std::optional<int64_t> shown_lag_us() const { return is_in_standby_cluster ? site_lag_us : lag_us; }
+    // Says that the node serves no reads because of standby_cluster_max_lag, or returns "".
+    std::string site_lag_remark() const;
     // Whether the server responded to the last health check, even if pgbalancer does not use the node.
     bool responds() const { return seen.outcome == CheckOutcome::answered || seen.outcome == CheckOutcome::alive; }
     FunctionSet refused_functions() const { return seen.refused | position.refused; }
