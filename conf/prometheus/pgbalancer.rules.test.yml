@@ -47,6 +47,35 @@ tests:
         alertname: PgbalancerDown
         exp_alerts: []
 
+  - name: a standby cluster whose link is cut
+    interval: 30s
+    input_series:
+      - series: 'pgbalancer_backend_role{instance="b", node_id="0", hostname="db0", role="primary"}'
+        values: '0x20'
+      - series: 'pgbalancer_backend_up{instance="b", node_id="0", hostname="db0"}'
+        values: '1x20'
+      - series: 'pgbalancer_site_link_up{instance="b"}'
+        values: '1x3 0x17'
+      - series: 'pgbalancer_backend_site_lag_seconds{instance="b", node_id="0", hostname="db0"}'
+        values: '0x3 30+30x16'
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: PgbalancerNoPrimary
+        exp_alerts: []
+      - eval_time: 90s
+        alertname: PgbalancerSiteLinkDown
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: PgbalancerSiteLinkDown
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations: {summary: 'The standby cluster does not follow the other site; run `bctl why`'}
+      - eval_time: 5m
+        alertname: PgbalancerSiteLag
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b, node_id: '0', hostname: db0}
+            exp_annotations: {summary: 'Node 0 (db0) is far behind the other site; run `bctl site`'}
+
   - name: a full pool
     interval: 30s
     input_series:

@@ -9,7 +9,7 @@ groups:
         annotations:
           summary: pgbalancer at {{ $labels.instance }} does not answer
       - alert: PgbalancerNoPrimary
-        expr: sum by (instance) (pgbalancer_backend_role{role="primary"} * on (instance, node_id) group_left pgbalancer_backend_up) == 0
+        expr: sum by (instance) (pgbalancer_backend_role{role="primary"} * on (instance, node_id) group_left pgbalancer_backend_up) == 0 unless on (instance) pgbalancer_site_link_up
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -26,6 +26,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is {{ $value | humanizeDuration }} behind the primary
+      - alert: PgbalancerSiteLinkDown
+        expr: pgbalancer_site_link_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The standby cluster does not follow the other site; run `bctl why`
+      - alert: PgbalancerSiteLag
+        expr: pgbalancer_backend_site_lag_seconds > 45 or pgbalancer_backend_exceeds_site_lag == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is far behind the other site; run `bctl site`
       - alert: PgbalancerServerInDanger
         expr: pgbalancer_backend_danger == 1
         for: 5m

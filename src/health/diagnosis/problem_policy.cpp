@@ -168,7 +168,9 @@ std::optional<WaitExplanation> explain_errors(const ErrorFacts &facts) {
     if (facts.quiet_ms >= kErrorsEndedMs) {
         writer.say(fmt::format("None has failed for {}.", span_text(facts.quiet_ms)), "");
     }
-    writer.advise(error_advice(code));
+    writer.advise(code == "25006" && facts.has_standby_leader
+                      ? "A standby cluster takes no writes. Send them to the other site."
+                      : error_advice(code));
     return writer.finish(facts.span_ms, facts.database, facts.user);
 }
 
@@ -305,18 +307,43 @@ std::optional<WaitExplanation> explain_lag(const LagFacts &facts) {
     return writer.finish(facts.lag_ms);
 }
 
+std::optional<WaitExplanation> explain_site_lag(const SiteFacts &facts) {
+    if (facts.link_problem.empty() && facts.lagging.empty()) {
+        return std::nullopt;
+    }
+    ExplanationWriter writer(WaitCause::standby_lag, kNoNodeNumber);
+    if (!facts.link_problem.empty()) {
+        writer.say(fmt::format("This site falls behind: {}.", facts.link_problem), "");
+    }
+    for (const std::string &sentence : facts.lagging) {
+        writer.say(sentence, "");
+    }
+    if (!facts.error.empty()) {
+        writer.say("pgbalancer's own connection to the other site fails.", "");
+        writer.tell_operators(facts.error);
+    }
+    writer.advise(!facts.has_primary
+                      ? "Check the network and the other site. If that site is lost for good, \"bctl site "
+                        "take-over\" makes this one take writes."
+                  : facts.link_problem.empty() ? "Check the nodes' replay, and the bandwidth between the sites."
+                                               : "The standby leader's log says why it cannot stream.");
+    return writer.finish(facts.lasted_ms);
+}
+
 WaitExplanation explain_interruption(const Interruption &facts) {
     const bool is_failover = facts.kind == Interruption::Kind::failover;
     const bool repeats = !is_failover && facts.count > 1;
     ExplanationWriter writer(WaitCause::interruption, repeats ? kRepeatedInterruption : 0);
     const std::string panic = facts.panic.empty() ? "" : " with " + error_text(facts.panic);
     if (is_failover) {
-        writer.say(fmt::format("A failover replaced the primary, node {}, with node {} about {} ago{}.", facts.node,
-                               facts.successor, span_text(facts.last_ms),
+        writer.say(fmt::format("A failover replaced the {}, node {}, with node {} about {} ago{}.", facts.role,
+                               facts.node, facts.successor, span_text(facts.last_ms),
                                panic.empty() ? "" : ", after a crash" + panic),
                    "");
-        writer.advise("The former primary's log shows why it was lost. Statements can be slow until the new primary's "
-                      "cache is filled. See RUNBOOK.md.");
+        writer.advise(
+            fmt::format("The former {0}'s log shows why it was lost. Statements can be slow until the new {0}'s "
+                        "cache is filled. See RUNBOOK.md.",
+                        facts.role));
     } else {
         writer.say(
             fmt::format("The server of node {} {} {}{} ago, and its connections were lost.", facts.node,

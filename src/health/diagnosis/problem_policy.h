@@ -30,6 +30,7 @@ struct ErrorFacts {
     uint64_t errors = 0;
     std::vector<std::string> latest = {}; // SQLSTATEs of the last few errors
     NodeNumber node = kNoNodeNumber;      // the node with the last error; none = a plain server
+    bool has_standby_leader = false;
 };
 std::optional<WaitExplanation> explain_errors(const ErrorFacts &facts);
 // Whether several statements have just been ended by lock_timeout, statement_timeout or a cancel request.
@@ -71,6 +72,16 @@ struct LagFacts {
 std::string lag_remark(const LagFacts &facts);
 std::optional<WaitExplanation> explain_lag(const LagFacts &facts);
 
+// A standby cluster's link to the other site.
+struct SiteFacts {
+    std::string link_problem = {};         // see site_link_problem()
+    std::string error = {};                // why pgbalancer cannot ask the other site; may name a user
+    std::vector<std::string> lagging = {}; // a sentence for each node that exceeds standby_cluster_max_lag
+    bool has_primary = false;              // the other site has one that answers
+    int64_t lasted_ms = 0;
+};
+std::optional<WaitExplanation> explain_site_lag(const SiteFacts &facts);
+
 // An unplanned loss of all connections to a node.
 struct Interruption {
     enum class Kind : uint8_t { restart, crash, failover };
@@ -81,6 +92,7 @@ struct Interruption {
     int64_t first_ms = 0; // since the first one
     int64_t last_ms = 0;
     std::string panic = {}; // the SQLSTATE with which the node has crashed, if a connection has received that
+    std::string_view role = "primary"; // with `failover`: what the successor has become
 };
 WaitExplanation explain_interruption(const Interruption &facts);
 

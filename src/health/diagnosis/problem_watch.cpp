@@ -35,6 +35,7 @@ void ProblemWatch::check(int64_t now_ms) {
         check_clients();
         check_pools();
         check_standbys();
+        check_other_site();
         check_former_primaries();
         check_dangers();
     }
@@ -67,7 +68,9 @@ void ProblemWatch::note_interruptions() {
     if (const int primary = shared_.primary_node(); primary >= 0) {
         if (const int former = std::exchange(primary_, primary); former >= 0 && former != primary) {
             nodes_.erase(primary);
-            nodes_[former].latest = {.kind = failover, .successor = id_of_node(shared_, primary)};
+            nodes_[former].latest = {.kind = failover,
+                                     .successor = id_of_node(shared_, primary),
+                                     .role = shared_.has_standby_leader() ? "standby leader" : "primary"};
             nodes_[former].times_ms = {now_ms_};
         }
     } else if (primary_ < 0) { // the primary was lost before the first check
@@ -85,7 +88,7 @@ void ProblemWatch::forget_planned_interruptions() {
     for (uint64_t number = shared_.last_event();
          number > 0 && shared_.read_event(number, event) && event.time_us >= since_us; number--) {
         if (event.type == EventType::restart || event.type == EventType::switchover ||
-            event.type == EventType::recovery) {
+            event.type == EventType::recovery || event.type == EventType::follow || event.type == EventType::takeover) {
             nodes_.erase(event.node);
             nodes_.erase(event.old_primary);
         }
@@ -225,6 +228,7 @@ ErrorFacts ProblemWatch::error_facts(int row, bool of_server, int64_t span_ms) c
         node = entry.node;
     }
     facts.node = id_of_node(shared_, node);
+    facts.has_standby_leader = node != kPlainNode && shared_.has_standby_leader();
     return facts;
 }
 
@@ -269,6 +273,25 @@ void ProblemWatch::check_standbys() {
         if (const auto found = explain_lag(facts)) {
             problems_.push_back(*found);
         }
+    }
+}
+
+void ProblemWatch::check_other_site() {
+    const OtherSiteState site = shared_.other_site_state();
+    SiteFacts facts{.link_problem = site_link_problem(shared_),
+                    .error = std::string(site.error.view()),
+                    .has_primary = site.has_primary(),
+                    .lasted_ms = site_problem_ms_ != 0 ? now_ms_ - site_problem_ms_ : 0};
+    for (int index = 0; index < shared_.node_count() && site.contact != OtherSiteState::Contact::unknown; index++) {
+        const NodeReport node = read_node_report(shared_, index);
+        if (const std::string remark = node.site_lag_remark(); !remark.empty()) {
+            facts.lagging.push_back(fmt::format("Node {} {}.", node.snapshot.id, remark));
+        }
+    }
+    const auto found = explain_site_lag(facts);
+    site_problem_ms_ = found ? now_ms_ - facts.lasted_ms : 0;
+    if (found) {
+        problems_.push_back(*found);
     }
 }
 

@@ -66,6 +66,7 @@ class ProblemWatch {
     ErrorFacts error_facts(int row, bool of_server, int64_t span_ms) const;
     std::optional<WaitExplanation> check_logins(int row) const;
     void check_standbys();
+    void check_other_site();
     void check_former_primaries();
     void check_dangers();
     LagFacts lag_facts(const NodeReport &node);
@@ -80,6 +81,7 @@ class ProblemWatch {
     std::map<int, NodeHistory> nodes_; // by node index
     int primary_ = -1;                 // the last node that was the primary
     int64_t crashed_ms_ = 0;           // the last WaitsShm::crashed_ms that was seen
+    int64_t site_problem_ms_ = 0;      // since when explain_site_lag() has found something; 0 = it has not
     std::map<std::pair<int, std::string_view>, int64_t> dangers_since_ms_; // by node index and condition
     std::vector<WaitExplanation> problems_;
     std::set<int> pools_with_timeouts_;

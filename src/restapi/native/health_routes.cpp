@@ -2,6 +2,7 @@
 #include "common/clock.h"
 #include "common/text.h"
 #include "config.h"
+#include "config/other_site.h"
 #include "config/value_text.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
@@ -29,7 +30,12 @@ bool any_worker_serves(const SharedState &shared) {
 }
 
 bool is_usable_standby(const NodeReport &node) {
-    return !node.is_primary && node.is_up() && node.is_confirmed_standby();
+    const bool is_standby = node.is_standby_leader() || (!node.is_primary && node.is_confirmed_standby());
+    return is_standby && node.is_up() && !node.position.exceeds_site_lag;
+}
+
+bool has_writable_node(const std::vector<NodeReport> &nodes) {
+    return std::ranges::any_of(nodes, &NodeReport::takes_writes);
 }
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
@@ -110,6 +116,29 @@ bool has_expired_certificate(const SharedState &shared) {
     return false;
 }
 
+// Clients cannot log in before a primary or a standby leader has been in use.
+bool lacks_first_primary(const ApiServer &api) {
+    const SharedState &shared = api.shared();
+    return shared.primary_node() < 0 && (shared.former_primary() < 0 || (shared.accepted_history().is_standby_site &&
+                                                                         !is_standby_cluster(api.config())));
+}
+
+bool has_node_for_reads(const ApiServer &api, const std::vector<NodeReport> &nodes) {
+    return !lacks_first_primary(api) && std::ranges::any_of(nodes, is_usable_standby);
+}
+
+std::string missing_primary_reason(const ApiServer &api, const std::vector<NodeReport> &nodes) {
+    const auto is_standby = [](const NodeReport &node) { return node.is_up() && node.snapshot.is_in_recovery(); };
+    const bool is_second_site = is_standby_cluster(api.config());
+    const bool has_only_standbys = !nodes.empty() && std::ranges::all_of(nodes, is_standby);
+    return fmt::format("there is no {}{}", is_second_site ? "standby leader" : "primary",
+                       api.shared().in_maintenance() ? ", and maintenance mode prevents a failover"
+                       : has_only_standbys && !is_second_site && lacks_first_primary(api) &&
+                               api.config().backend_discovery.empty()
+                           ? "; if these standbys follow another site, run \"bctl site follow\""
+                           : "");
+}
+
 struct HealthReport {
     std::string_view status;
     std::string reason; // empty if the status is "ok"
@@ -118,10 +147,9 @@ struct HealthReport {
 HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &nodes) {
     const SharedState &shared = api.shared();
     const bool has_only_plain_servers = nodes.empty() && api.config().backend_discovery.empty();
-    std::string reason = has_primary(nodes) || has_only_plain_servers ? ""
-                         : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
-                                                   : "there is no primary";
+    std::string reason = has_primary(nodes) || has_only_plain_servers ? "" : missing_primary_reason(api, nodes);
     const auto add = [&reason](const std::string &why) { reason += (reason.empty() || why.empty() ? "" : "; ") + why; };
+    add(site_link_problem(shared));
     add(lasting_hold(shared));
     add(lasting_queue(shared));
     add(server_errors(shared));
@@ -143,6 +171,9 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
         if ((snapshot.status != NodeStatus::up && !is_spare) || snapshot.refuses_logins) {
             const std::string_view why = snapshot.last_error.view();
             add(fmt::format("node {} is {}{}{}", snapshot.id, name_of(snapshot.status), why.empty() ? "" : ": ", why));
+        }
+        if (const std::string remark = node.site_lag_remark(); !remark.empty()) {
+            add(fmt::format("node {} {}", snapshot.id, remark));
         }
         if (node.seen.is_full && snapshot.status == NodeStatus::up) {
             add(fmt::format("node {} refuses logins because it has too many connections", snapshot.id));
@@ -189,8 +220,8 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
         add("this pgbalancer refuses writes, because another node may have become the primary");
     }
     const bool readable = (watchdog.writes || api.config().no_quorum_reads) &&
-                          (has_only_plain_servers || (has_primary(nodes) && !are_writes_held(shared)) ||
-                           std::ranges::any_of(nodes, is_usable_standby));
+                          (has_only_plain_servers || (has_writable_node(nodes) && !are_writes_held(shared)) ||
+                           has_node_for_reads(api, nodes));
     const bool serves = readable && any_worker_serves(shared);
     return {.status = !serves ? "down" : reason.empty() ? "ok" : "degraded", .reason = std::move(reason)};
 }
@@ -204,22 +235,25 @@ Reply get_health(ApiServer &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_node_reports(shared);
     const HealthReport health = health_of(api, nodes);
     const auto up = std::ranges::count_if(nodes, &NodeReport::is_up);
-    const auto primary = std::ranges::find_if(nodes, &NodeReport::is_primary);
+    const auto primary = std::ranges::find_if(nodes, &NodeReport::takes_writes);
+    const auto leader = std::ranges::find_if(nodes, &NodeReport::is_standby_leader);
     const int64_t now = wall_now_us();
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
-    return json_response(Json::object({{"status", health.status},
-                                       {"reason", health.reason},
-                                       {"version", "pgbalancer " PGBALANCER_VERSION},
-                                       {"uptime_seconds", (now - shared.start_time_us()) / 1000000},
-                                       {"timestamp", utc_text(now)},
-                                       {"total_nodes", nodes.size()},
-                                       {"nodes_up", up},
-                                       {"nodes_down", nodes.size() - static_cast<size_t>(up)},
-                                       {"maintenance", shared.in_maintenance()},
-                                       {"primary_node", primary == nodes.end() ? Json() : Json(primary->snapshot.id)},
-                                       {"watchdog_enabled", watchdog.enabled()},
-                                       {"watchdog_quorum", watchdog.quorum}}),
-                         health.status == "down" ? 503 : 200);
+    return json_response(
+        Json::object({{"status", health.status},
+                      {"reason", health.reason},
+                      {"version", "pgbalancer " PGBALANCER_VERSION},
+                      {"uptime_seconds", (now - shared.start_time_us()) / 1000000},
+                      {"timestamp", utc_text(now)},
+                      {"total_nodes", nodes.size()},
+                      {"nodes_up", up},
+                      {"nodes_down", nodes.size() - static_cast<size_t>(up)},
+                      {"maintenance", shared.in_maintenance()},
+                      {"primary_node", primary == nodes.end() ? Json() : Json(primary->snapshot.id)},
+                      {"standby_leader_node", leader == nodes.end() ? Json() : Json(leader->snapshot.id)},
+                      {"watchdog_enabled", watchdog.enabled()},
+                      {"watchdog_quorum", watchdog.quorum}}),
+        health.status == "down" ? 503 : 200);
 }
 
 Reply get_health_live(ApiServer &, ApiCall &) { return check_response(true, {}, {}); }
@@ -256,6 +290,9 @@ Reply get_health_primary(ApiServer &api, ApiCall &) {
     if (are_writes_held(api.shared())) {
         return check_response(false, "no_primary", lasting_hold(api.shared()));
     }
+    if (api.shared().has_standby_leader()) {
+        return check_response(false, "no_primary", "a standby cluster takes no writes");
+    }
     const bool writes = read_watchdog(api.shared(), api.config().use_watchdog).writes;
     return check_response(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
                               api.shared().primary_node() >= 0,
@@ -280,9 +317,11 @@ Reply get_health_replica(ApiServer &api, ApiCall &call) {
         return check_response(false, "no_replica", "strict reads need a primary");
     }
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
-    const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
-        return is_usable_standby(node) && (!max_lag || (node.lag_bytes && *node.lag_bytes <= *max_lag));
-    });
+    const bool found = !api.config().is_witness() && !lacks_first_primary(api) &&
+                       std::ranges::any_of(nodes, [&](const NodeReport &node) {
+                           return is_usable_standby(node) &&
+                                  (!max_lag || (node.shown_lag_bytes() && *node.shown_lag_bytes() <= *max_lag));
+                       });
     return check_response(found, "no_replica",
                           max_lag ? "no standby is within the requested lag" : "no standby is available for reads");
 }
@@ -292,7 +331,7 @@ Reply get_health_read_only(ApiServer &api, ApiCall &) {
         return check_response(false, "no_node", "strict reads need a primary");
     }
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
-    const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
+    const bool readable = has_writable_node(nodes) || has_node_for_reads(api, nodes);
     return check_response(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
 }
 
@@ -340,38 +379,37 @@ Reply get_status(ApiServer &api, ApiCall &) {
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
     const auto count = [&](auto test) { return std::ranges::count_if(nodes, test); };
     const auto up = count(&NodeReport::is_up);
+    const auto standbys = count([](const NodeReport &node) { return node.snapshot.is_in_recovery(); });
     const int peers = shared.instances().peers.load();
-    return json_response(Json::object(
-        {{"server", Json::object({{"version", "pgbalancer " PGBALANCER_VERSION},
-                                  {"uptime_seconds", (wall_now_us() - shared.start_time_us()) / 1000000},
-                                  {"start_time", utc_text(shared.start_time_us())}})},
-         {"backends", Json::object({{"total", nodes.size()},
-                                    {"up", up},
-                                    {"down", nodes.size() - static_cast<size_t>(up)},
-                                    {"primary", count(&NodeReport::is_primary)},
-                                    {"standby", count([](const NodeReport &node) {
-                                         return !node.is_primary && node.snapshot.role == NodeRole::standby;
-                                     })}})},
-         {"pool", Json::object({{"mode", parameter_value(api.config(), "pool_mode")},
-                                {"processes", shared.worker_count()},
-                                {"active_connections", pool.active},
-                                {"idle_connections", pool.unused()},
-                                {"open_connections", pool.open},
-                                {"utilization_percent", pool.utilization_percent()},
-                                {"waiting_clients", pool.waiting},
-                                {"relayed_clients", pool.relayed_clients},
-                                {"paused", (shared.hold() & kHoldPause) != 0},
-                                {"fullest", fullest_pool_json(shared, api.config())}})},
-         {"maintenance", shared.in_maintenance()},
-         {"other_instances", other_instances_json(shared)},
-         {"peers_via_database", peers < 0 ? Json() : Json(peers)},
-         {"performance", Json::object({{"queries_per_second", rounded(rates.queries_per_second, 2)},
-                                       {"avg_response_time_ms", rounded(rates.avg_response_time_ms, 3)},
-                                       {"error_rate", rounded(rates.error_rate, 6)}})},
-         {"watchdog", Json::object({{"enabled", watchdog.enabled()},
-                                    {"state", watchdog.state_name},
-                                    {"quorum", watchdog.quorum},
-                                    {"alive_nodes", watchdog.alive()}})}}));
+    return json_response(
+        Json::object({{"server", Json::object({{"version", "pgbalancer " PGBALANCER_VERSION},
+                                               {"uptime_seconds", (wall_now_us() - shared.start_time_us()) / 1000000},
+                                               {"start_time", utc_text(shared.start_time_us())}})},
+                      {"backends", Json::object({{"total", nodes.size()},
+                                                 {"up", up},
+                                                 {"down", nodes.size() - static_cast<size_t>(up)},
+                                                 {"primary", count(&NodeReport::takes_writes)},
+                                                 {"standby", standbys}})},
+                      {"pool", Json::object({{"mode", parameter_value(api.config(), "pool_mode")},
+                                             {"processes", shared.worker_count()},
+                                             {"active_connections", pool.active},
+                                             {"idle_connections", pool.unused()},
+                                             {"open_connections", pool.open},
+                                             {"utilization_percent", pool.utilization_percent()},
+                                             {"waiting_clients", pool.waiting},
+                                             {"relayed_clients", pool.relayed_clients},
+                                             {"paused", (shared.hold() & kHoldPause) != 0},
+                                             {"fullest", fullest_pool_json(shared, api.config())}})},
+                      {"maintenance", shared.in_maintenance()},
+                      {"other_instances", other_instances_json(shared)},
+                      {"peers_via_database", peers < 0 ? Json() : Json(peers)},
+                      {"performance", Json::object({{"queries_per_second", rounded(rates.queries_per_second, 2)},
+                                                    {"avg_response_time_ms", rounded(rates.avg_response_time_ms, 3)},
+                                                    {"error_rate", rounded(rates.error_rate, 6)}})},
+                      {"watchdog", Json::object({{"enabled", watchdog.enabled()},
+                                                 {"state", watchdog.state_name},
+                                                 {"quorum", watchdog.quorum},
+                                                 {"alive_nodes", watchdog.alive()}})}}));
 }
 
 Json load_sample_json(const LoadSample &sample, int64_t wall_us) {

@@ -3,6 +3,7 @@
 
 #include "common/json.h"
 #include "config.h"
+#include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
@@ -41,6 +42,7 @@ class ClusterMetrics {
     std::string write() {
         write_service();
         write_nodes();
+        write_other_site();
         write_durations();
         write_readiness();
         write_dangers();
@@ -88,10 +90,13 @@ class ClusterMetrics {
                  "1 if a node refuses new connections while existing connections work, else 0",
                  [](const NodeReport &node) { return node.snapshot.refuses_logins; });
         text_.family("backend_role", gauge,
-                     "1 for the current role of a node (primary or standby), 0 for the other role");
+                     "1 for the current role of a node (primary, standby_leader or standby), 0 for another role");
         for (const NodeReport &node : nodes_) {
             for (const NodeRole role : {NodeRole::primary, NodeRole::standby}) {
-                node_sample(node, node.snapshot.role == role ? 1 : 0, {"role", name_of(role)});
+                node_sample(node, role_name(node.snapshot) == name_of(role) ? 1 : 0, {"role", name_of(role)});
+            }
+            if (node.snapshot.standby_leader) {
+                node_sample(node, 1, {"role", role_name(node.snapshot)});
             }
         }
         per_node("backend_weight", gauge, "Share of the reads, relative to the other nodes' weights",
@@ -119,6 +124,34 @@ class ClusterMetrics {
         for (const NodeReport &node : nodes_) {
             if (node.lag_us) {
                 node_sample(node, us_to_seconds(*node.lag_us));
+            }
+        }
+    }
+
+    // Only a standby cluster has samples of these.
+    void write_other_site() {
+        text_.family("site_link_up", gauge,
+                     "Whether the standby leader follows the other site's primary (1=yes, 0=no)");
+        if (is_standby_cluster(config_)) {
+            text_.sample({}, shared_.has_standby_leader() && site_link_problem(shared_).empty() ? 1 : 0);
+        }
+        text_.family("backend_exceeds_site_lag", gauge,
+                     "1 if a node serves no reads because of standby_cluster_max_lag, else 0");
+        for (const NodeReport &node : nodes_) {
+            if (is_standby_cluster(config_)) {
+                node_sample(node, node.position.exceeds_site_lag);
+            }
+        }
+        text_.family("backend_site_lag_bytes", gauge, "How far a node's replay is behind the other site's primary");
+        for (const NodeReport &node : nodes_) {
+            if (node.site_lag_bytes) {
+                node_sample(node, *node.site_lag_bytes);
+            }
+        }
+        text_.family("backend_site_lag_seconds", gauge, "Lag of a node behind the other site's primary in seconds");
+        for (const NodeReport &node : nodes_) {
+            if (node.site_lag_us) {
+                node_sample(node, us_to_seconds(*node.site_lag_us));
             }
         }
     }

@@ -32,7 +32,8 @@ std::string remark_on(const ApiServer &api, const NodeReport &node) {
     for (const std::string &part :
          {std::string(is_at_fault ? snapshot.last_error.view() : ""), login_remark(node.logins),
           synchronous_remark(api.shared(), api.config(), node.index), api.shared().settings_remark(node.index),
-          refusal_remark(node.refused_functions()), node.servers_remark(), api.shared().lag_remark(node.index)}) {
+          refusal_remark(node.refused_functions()), node.servers_remark(), api.shared().lag_remark(node.index),
+          node.site_lag_remark(), node.is_standby_leader() ? site_link_problem(api.shared()) : ""}) {
         text += (text.empty() || part.empty() ? "" : "; ") + part;
     }
     return text;
@@ -43,6 +44,9 @@ std::string remark_on(const ApiServer &api, const NodeReport &node) {
 std::string sender_state(const ApiServer &api, const NodeReport &node) {
     const SharedState &shared = api.shared();
     const int primary = shared.primary_node();
+    if (node.is_standby_leader()) {
+        return node.seen.receiving ? "streaming" : "";
+    }
     std::string state(node.position.replication_state.view());
     NodeDetails details;
     if (!state.empty() || primary < 0 || node.is_primary || node.seen.outcome != CheckOutcome::answered ||
@@ -83,22 +87,23 @@ std::span<const NodeField> node_fields() {
         {"state", R"({"type": "string",
                       "enum": ["connecting", "up", "starting", "down", "draining", "detached", "quarantined"]})",
          [](Server, Node node) { return Json(name_of(node.snapshot.status)); }},
-        {"role", R"({"type": "string", "enum": ["primary", "standby", "unknown"]})",
-         [](Server, Node node) { return Json(name_of(node.snapshot.role)); }},
-        {"is_primary", R"({"type": "boolean"})", [](Server, Node node) { return Json(node.is_primary); }},
+        {"role", R"({"type": "string", "enum": ["primary", "standby_leader", "standby", "unknown"]})",
+         [](Server, Node node) { return Json(role_name(node.snapshot)); }},
+        {"is_primary", R"({"type": "boolean", "description": "Whether the node is the primary or the standby leader"})",
+         [](Server, Node node) { return Json(node.is_primary); }},
         {"former_primary", R"({"type": "boolean",
             "description": "Whether the node was replaced as the primary, and has not been a standby since"})",
          [](Server, Node node) { return Json(node.snapshot.former_primary); }},
         {"takes_writes", R"({"type": "boolean",
             "description": "Whether the node is the primary and this pgbalancer may write to it"})",
-         [](Server api, Node node) { return Json(node.is_primary && accepts_writes(api.shared())); }},
+         [](Server api, Node node) { return Json(node.takes_writes() && accepts_writes(api.shared())); }},
         {"weight", R"({"type": "number", "minimum": 0})",
          [](Server, Node node) { return number_json(node.snapshot.weight); }},
         {"select_cnt", kCount, [](Server, Node node) { return Json(node.totals.selects); }},
         {"replication_delay", R"({"type": ["integer", "null"], "minimum": 0})",
-         [](Server, Node node) { return Json(node.lag_bytes); }},
+         [](Server, Node node) { return Json(node.shown_lag_bytes()); }},
         {"replication_delay_seconds", R"({"type": ["number", "null"], "minimum": 0})",
-         [](Server, Node node) { return node.lag_us ? Json(us_to_seconds(*node.lag_us)) : Json(); }},
+         [](Server, Node node) { return node.shown_lag_us() ? Json(us_to_seconds(*node.shown_lag_us())) : Json(); }},
         {"replication_state", kText, [](Server api, Node node) { return Json(sender_state(api, node)); }},
         {"replication_sync_state", kText,
          [](Server, Node node) { return Json(node.position.replication_sync_state.view()); }},
@@ -152,7 +157,7 @@ Reply get_nodes(ApiServer &api, ApiCall &) {
 
 // Returns null for a server that is not meant to stream: the primary, or a standby that only reads an archive.
 Json streaming_json(const ApiServer &api, const NodeReport &node) {
-    return node.is_primary || (!node.seen.receiving && has_no_source(last_answers(api.shared(), node.index)))
+    return node.takes_writes() || (!node.seen.receiving && has_no_source(last_answers(api.shared(), node.index)))
                ? Json()
                : Json(node.seen.outcome == CheckOutcome::answered && node.seen.receiving);
 }

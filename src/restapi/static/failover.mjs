@@ -66,7 +66,7 @@ export function failoverNotice(events, nodes, operations, now = new Date()) {
   const change = lastFailover(events, operations)
   const nodeOf = (id) => nodes.find(({ node_id }) => node_id === id)
   const primary = nodeOf(change?.new_primary)
-  if (!primary?.is_primary) return null
+  if (!primary?.is_primary || primary.role === 'standby_leader') return null // a new standby leader loses no commit
   const loss = lossOf(change, events, recoveryFailure(change, operations))
   const step = nextStep(nodeOf(change.old_primary), change, operations, loss)
   if (step.isSettled && now - new Date(change.timestamp) > SHOWN_MS) return null

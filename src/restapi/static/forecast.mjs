@@ -8,14 +8,14 @@ const seconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)}
 const some = (number, what) => `${count(number)} ${what}${number === 1 ? '' : 's'}`
 
 // The whole in a sentence.
-export function summary(forecast, nameOf) {
+export function summary(forecast, nameOf, role = 'primary') {
   const { ready, successor, obstacle, primary_lost: lost, lost_bytes: missing, wait_seconds: wait } = forecast
   if (!ready && successor !== null) return sentence(obstacle)
   // The list below the summary has the reason of each node.
   const why = /^no standby (is available|can be promoted)/.test(obstacle) ? '' : ` ${sentence(obstacle ?? '')}`
   if (!ready) return `No standby ${lost ? 'can' : 'would'} be promoted.${why}`
   const loss = missing > 0 ? `, losing the last ${bytes(missing)} of WAL` : ''
-  return `${nameOf(successor)} ${lost ? 'becomes' : 'would become'} the primary${loss}. Sessions wait for about ${seconds(wait)}.`
+  return `${nameOf(successor)} ${lost ? 'becomes' : 'would become'} the ${role}${loss}. Sessions wait for about ${seconds(wait)}.`
 }
 
 // What else there is to know, a line each.
@@ -35,9 +35,10 @@ export function details({ ready, wait, sessions, transactions_failed: transactio
 }
 
 export class ForecastView {
-  show(forecast, nameOf) {
-    setText(byId('forecast-title'), forecast.primary_lost ? 'The primary is lost' : 'If the primary were lost now')
-    setText(byId('forecast-summary'), summary(forecast, nameOf))
+  // `role` is that of the node in the primary's place.
+  show(forecast, nameOf, role) {
+    setText(byId('forecast-title'), forecast.primary_lost ? `The ${role} is lost` : `If the ${role} were lost now`)
+    setText(byId('forecast-summary'), summary(forecast, nameOf, role))
     setAttribute(byId('forecast-summary'), 'class', forecast.ready ? null : 'error')
     setLines(byId('forecast-nodes'), forecast.nodes.map((node) => `${nameOf(node.node_id)}: ${node.reason}`))
     setLines(byId('forecast-details'), details(forecast))

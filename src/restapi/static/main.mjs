@@ -59,11 +59,12 @@ function findingOf(causes, stats) {
 }
 
 function showHealth(health, finding) {
-  const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary } = health
+  const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary, standby_leader_node: leader = null } = health
   const state = status === 'ok' || (status === 'degraded' && (finding === 'waiting' || finding === 'locked')) ? finding : status
   setAttribute(byId('health'), 'data-state', state)
   const hasOnlyPlainServers = all === 0 && status !== 'down'
-  const servers = hasOnlyPlainServers ? '' : `${state !== status ? ';' : ':'} ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up`
+  const kind = leader !== null ? 'standby cluster, ' : primary === null ? 'no primary, ' : ''
+  const servers = hasOnlyPlainServers ? '' : `${state !== status ? ';' : ':'} ${kind}${count(up)} of ${count(all)} servers up`
   setText(byId('health'), `${HEALTH[state] ?? state}${servers}${maintenance ? ', maintenance mode is on' : ''}`)
   setText(byId('uptime'), `${health.version}, up for ${duration(health.uptime_seconds)}`)
 }
@@ -86,7 +87,7 @@ async function loadOverview(stats, causes) {
   showBanners(causes)
   topology.show(details, operations)
   dialog.refresh(details)
-  outlook.show(forecast, (id) => `Node ${id} (${nameOf(id)})`)
+  outlook.show(forecast, (id) => `Node ${id} (${nameOf(id)})`, details.some(({ role }) => role === 'standby_leader') ? 'standby leader' : 'primary')
   watchdog.show(pgbalancers)
   events.show(history.events, nameOf)
   charts.show(history.events)

@@ -100,7 +100,7 @@ export class NodeDialog {
       ['Health check time', milliseconds(node.health?.latency_ms)],
       ['Connections', `${count(node.connections?.active)} of ${count(node.connections?.total)} in use`],
     ]
-    if (node.role === 'standby') {
+    if (node.role.startsWith('standby')) {
       facts.push(['Replication', lag(node.replication_delay, node.replication_delay_seconds)])
       facts.push(['Streams', [node.replication_state, node.replication_sync_state].filter(Boolean).join(', ') || '–'])
     }

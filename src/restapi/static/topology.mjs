@@ -3,7 +3,7 @@
 import { byId, element, nodeColour, setAttribute, setText, svg } from './dom.mjs'
 import { count, lag, milliseconds, percent } from './format.mjs'
 
-const ROLES = { primary: 'Primary', standby: 'Standby' }
+const ROLES = { primary: 'Primary', standby_leader: 'Standby leader', standby: 'Standby' }
 const UNUSED = new Set(['down', 'detached', 'quarantined', 'connecting'])
 
 export const address = (node) => `${node.hostname}:${node.port}`
@@ -30,7 +30,7 @@ class NodeBox {
   show(node, weights, recovery) {
     const off = UNUSED.has(node.status)
     setText(this.#address, address(node))
-    const refused = node.is_primary && node.takes_writes === false
+    const refused = node.role === 'primary' && node.is_primary && node.takes_writes === false
     const role = node.synchronous ? 'Synchronous standby' : (ROLES[node.role] ?? 'Role not known')
     setText(this.#role, `${node.former_primary ? 'Former primary' : role}${refused ? ', gets no writes from this pgbalancer' : ''}`)
     setText(this.#state, node.status)
@@ -43,7 +43,7 @@ class NodeBox {
       ['response', off ? '–' : milliseconds(node.stats?.avg_response_time_ms || null)], // 0: nothing was measured
       ['connections', count(node.connections?.total)],
       ['weight', off ? count(node.weight) : `${count(node.weight)} (${percent(node.weight, weights)})`],
-      ['replication', node.role === 'standby' ? lag(node.replication_delay, node.replication_delay_seconds) : ''],
+      ['replication', node.role.startsWith('standby') ? lag(node.replication_delay, node.replication_delay_seconds) : ''],
     ]
     this.#facts.replaceChildren(
       ...facts.filter(([, value]) => value !== '').map(([name, value]) => element('div', {}, element('dt', {}, name), element('dd', {}, value))),
