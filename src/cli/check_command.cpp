@@ -4,6 +4,7 @@
 #include "cli/commands.h"
 #include "cli/setup/failover_settings.h"
 #include "cli/setup/promoter.h"
+#include "cli/setup/second_site.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/network.h"
@@ -13,6 +14,7 @@
 #include "common/text.h"
 #include "common/tls_credentials.h"
 #include "common/unique_fd.h"
+#include "config/other_site.h"
 #include "config/pool_capacity.h"
 #include "failover/citus.h"
 #include "failover/commands.h"
@@ -248,6 +250,7 @@ class ClusterCheck {
         report_refused_functions();
         report_missing_feedback();
         find_primary();
+        check_site();
         report_pool_mistakes();
         report_other_instances();
         report_citus_secondaries();
@@ -263,6 +266,7 @@ class ClusterCheck {
         uint32_t timeline = 0;
         std::string address;  // the numeric address that the login has reached; empty if none
         std::string conninfo; // the server's primary_conninfo
+        ServerAddress source; // from where a standby streams
         bool lacks_feedback = false;
         int max_connections = 0; // 0 = not known
         std::vector<std::string> hidden_databases;
@@ -296,6 +300,7 @@ class ClusterCheck {
         if (const auto server_info = inspect_server(link)) {
             facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(server_info->cluster));
             facts.timeline = server_info->timeline;
+            facts.source = server_info->source;
         }
         if (const auto feedback = link.query("SHOW hot_standby_feedback")) {
             facts.lacks_feedback = feedback->front().front() == "off";
@@ -477,6 +482,44 @@ class ClusterCheck {
                                                          configured_node_label(backend(node)),
                                                          configured_node_label(backend(primary)))});
             }
+        }
+    }
+
+    // In a standby cluster, gives the standby leader the primary's place.
+    void check_site() {
+        const auto warn = [this](const std::string &text, bool refuses_clients) {
+            findings_.push_back({.text = "warning: " + text, .refuses_clients = refuses_clients});
+        };
+        int standbys = 0;
+        for (int node = 0; node < size(); node++) {
+            standbys += is_standby(node) ? 1 : 0;
+        }
+        if (!is_standby_cluster(config_)) {
+            if (standbys == size() && standbys > 0 &&
+                std::ranges::none_of(config_.backends, &BackendConfig::always_primary)) {
+                warn("all nodes are standbys, so no client is served, and pgbalancer promotes none by itself\n    add "
+                     "the primary as a node; if it is at another site, set standby_cluster (SECOND_SITE.md)",
+                     true);
+            }
+            return;
+        }
+        if (cluster_.primary >= 0) {
+            warn(fmt::format("{} is a primary, which a standby cluster does not use\n    run \"bctl site follow\" or "
+                             "\"bctl site take-over\"",
+                             configured_node_label(backend(cluster_.primary))),
+                 true);
+        }
+        for (int node = 0; node < size() && cluster_.primary < 0; node++) {
+            if (is_standby(node) && is_at_other_site(config_.standby_cluster, server(node).source)) {
+                cluster_.primary = node;
+                node_state(node).role = NodeRole::primary;
+            }
+        }
+        if (const std::string problem = other_site_problem(config_); !problem.empty()) {
+            warn("no primary of the other site accepts a replication connection from this machine, so the lag is known "
+                 "only from the standby leader, and less exactly" +
+                     problem,
+                 false);
         }
     }
 

@@ -63,7 +63,8 @@ Result<DebianCluster> choose_first_cluster(std::vector<DebianCluster> clusters, 
                           cluster.label());
     }
     if (cluster.is_standby) {
-        return make_error("{} is a standby: run this command on the primary's machine, and \"pgbalancer join\" here",
+        return make_error("{} is a standby: run this command on the primary's machine, and \"pgbalancer join\" here. "
+                          "For a second site, use \"pgbalancer init\" without --cluster; see SECOND_SITE.md",
                           cluster.label());
     }
     if (Status usable = check_cluster_name(cluster.name); !usable) {

@@ -22,6 +22,7 @@
 #include "common/text.h"
 #include "config/config.h"
 #include "config/config_loader.h"
+#include "config/other_site.h"
 #include "failover/commands.h"
 #include "failover/conditions.h"
 #include "main/process/daemon.h"
@@ -81,6 +82,8 @@ class InitCommand {
     Status take_over();
     Status check_replication_options() const;
     Status confirm_failover() const;
+    Status print_role_script();
+    Status choose_logins_without_roles();
     Status create_roles();
     Status record_own_part();
     void report_members();
@@ -112,7 +115,7 @@ class InitCommand {
     InspectedCluster cluster_;
     std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
-    SecretText login_password_;  // of the user's login; empty unless the cluster is hosted
+    SecretText login_password_;  // of the user's login; empty unless the cluster is hosted or a standby cluster
     std::string login_database_; // the database that the user's login names
     std::string first_client_;   // name of the user that this run of init has added to pool_passwd
     bool wants_channel_binding_ = false;
@@ -157,21 +160,16 @@ Status InitCommand::run() {
     if (Status confirmed = confirm_failover(); !confirmed) {
         return confirmed;
     }
-    if (options_.print_sql) {
-        Status written = write_files();
-        if (written) {
-            report_failover();
-            printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
-                   role_script(required_roles(config_, own_)).c_str());
-            report_.add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" to find the "
-                              "standbys and start pgbalancer");
-        }
-        return written;
+    if (Status chosen = cluster_.site_link ? choose_logins_without_roles() : Ok{}; !chosen) {
+        return chosen;
     }
-    if (Status made = create_roles(); !made) {
+    if (options_.print_sql) {
+        return print_role_script();
+    }
+    if (Status made = cluster_.site_link ? Ok{} : create_roles(); !made) {
         return made;
     }
-    if (Status recorded = record_own_part(); !recorded) {
+    if (Status recorded = cluster_.site_link ? Ok{} : record_own_part(); !recorded) {
         return recorded;
     }
     if (!cluster_.is_hosted) { // a provider's own addresses are unreachable, or change
@@ -267,7 +265,11 @@ Status InitCommand::examine_cluster() {
     if (Status good = login.check(); !good) {
         return good;
     }
-    auto cluster = inspect_cluster(login, existing_.config);
+    const std::string &before = existing_.config.standby_cluster;
+    if (!before.empty() && !options_.standby_cluster.empty() && before != options_.standby_cluster) {
+        return Error{"standby_cluster is already set; change it with \"bctl site follow\""};
+    }
+    auto cluster = inspect_cluster(login, existing_.config, before.empty() ? options_.standby_cluster : before);
     if (!cluster) {
         return cluster.error();
     }
@@ -281,8 +283,10 @@ Status InitCommand::examine_cluster() {
         report_.add_done("Note",
                          "pgbalancer connects to the server, not to the provider's pooler: \"-pooler\" was removed");
     }
-    if (cluster_.is_hosted) {
+    if (cluster_.is_hosted || cluster_.site_link) {
         login_password_ = login.accepted_password();
+    }
+    if (cluster_.is_hosted) {
         login_database_ = login.database() == cluster_.primary.user() ? "DATABASE" : login.database();
         wants_channel_binding_ = login.requires_channel_binding();
         // pgbalancer's default would not encrypt a connection that psql encrypts.
@@ -303,6 +307,9 @@ Status InitCommand::use_named_servers() {
     }
     tls_ = login.tls();
     cluster_.passwords = ClientPasswords::from_servers;
+    if (!options_.standby_cluster.empty()) {
+        cluster_.site_link.emplace().servers = options_.standby_cluster;
+    }
     for (const ServerAddress &server : login.servers()) {
         if (server.host.empty()) {
             return Error{"--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2"};
@@ -319,6 +326,11 @@ Status InitCommand::use_named_servers() {
 
 // An installation that is a promoter already stays one; check_operations() then warns of the other.
 Status InitCommand::choose_promoter() {
+    if (cluster_.site_link) { // the recorded promoter is the other site's
+        return options_.take_over
+                   ? Status(Error{"--take-over is not for a standby cluster; see \"bctl site take-over\""})
+                   : Ok{};
+    }
     if (options_.take_over) {
         return take_over();
     }
@@ -412,6 +424,9 @@ std::vector<ConfigSection> InitCommand::sections() const {
         draft_clients(existing_, own_, cluster_.passwords),
         draft_api(existing_, has_directories ? existing_.config.work_dir : "state", api_secret_),
     };
+    if (cluster_.site_link) {
+        sections.push_back(draft_site_link(existing_, *cluster_.site_link));
+    }
     if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
         sections.push_back(draft_commands(existing_, server_program_path()));
         if (wants_auto_recovery()) {
@@ -526,6 +541,42 @@ Status InitCommand::confirm_failover() const {
                : Error{"nothing was changed. For pooling and balancing without failover, add --no-failover"};
 }
 
+Status InitCommand::print_role_script() {
+    Status written = write_files();
+    if (written) {
+        report_failover();
+        printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
+               role_script(required_roles(config_, own_)).c_str());
+        report_.add_to_do("have a superuser run the SQL{}; then run \"pgbalancer init\" to find the "
+                          "standbys and start pgbalancer",
+                          cluster_.site_link ? " at the other site" : "");
+    }
+    return written;
+}
+
+// A standby cannot create roles. If neither the configured logins nor the user's work, only the SQL can be printed.
+Status InitCommand::choose_logins_without_roles() {
+    const ServerAddress &leader = cluster_.members.front().address;
+    if (options_.print_sql || check_all_logins(config_, leader)) {
+        return Ok{};
+    }
+    const OwnRoles roles = own_;
+    own_.user = cluster_.primary.user();
+    own_.user_password = own_.admin_password = login_password_.view();
+    own_.is_given_superuser = true;
+    if (!existing_.sets("health_check_user") && may_create_superuser() && load_draft() &&
+        check_all_logins(config_, leader)) {
+        new_roles_ = fmt::format("none can be created on standbys; pgbalancer logs in as {}{}", cluster_.primary.user(),
+                                 login_password_.empty() ? "" : ", and stores that user's password");
+        return Ok{};
+    }
+    own_ = roles;
+    options_.print_sql = true;
+    // The other site's pgbalancer has its own passwords, which the SQL must not change.
+    own_.user = existing_.sets("health_check_password") ? own_.user : free_role_name(cluster_.primary, own_.user);
+    return load_draft();
+}
+
 Status InitCommand::create_roles() {
     const ServerAddress &primary = cluster_.members.front().address;
     if (check_all_logins(config_, primary)) {
@@ -565,9 +616,20 @@ Status InitCommand::create_roles() {
 void InitCommand::report_members() {
     for (const ServerInfo &member : cluster_.members) {
         const bool is_first = &member == &cluster_.members.front();
-        report_.add_done(is_first ? "Primary" : "Standby",
+        report_.add_done(!is_first            ? "Standby"
+                         : cluster_.site_link ? "Leader"
+                                              : "Primary",
                          name_of_server(member.address) +
                              (is_first || member.in_recovery ? "" : " (leads to a primary at present)"));
+    }
+    if (cluster_.site_link) {
+        report_.add_done("Follows",
+                         fmt::format("{}, at another site. This is a standby cluster, which takes no writes.",
+                                     cluster_.site_link->servers));
+        if (other_site(config_).size() == 1) {
+            report_.add_to_do(
+                "to follow the other site's failovers, list all its servers: bctl site follow HOST:PORT,HOST:PORT");
+        }
     }
     if (!new_roles_.empty()) {
         report_.add_done("Roles", new_roles_);
@@ -577,7 +639,7 @@ void InitCommand::report_members() {
 // If no name is found although one is needed, check_operations() says what to set.
 void InitCommand::name_primary() {
     ServerInfo &primary = cluster_.members.front();
-    if (!wants_failover() || node_at(existing_.config, primary.address) != nullptr) {
+    if (!wants_failover() || cluster_.site_link || node_at(existing_.config, primary.address) != nullptr) {
         return;
     }
     primary.application_name = choose_primary_name(cluster_.members, cluster_.unreachable.empty());
@@ -597,7 +659,7 @@ void InitCommand::report_failover() {
         for (const std::string &sentence : automatic_actions(config_)) {
             report_.add_done("", sentence);
         }
-        if (config_.synchronous_mode == SynchronousMode::off) {
+        if (config_.synchronous_mode == SynchronousMode::off && !cluster_.site_link) {
             report_.add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
         }
         if (!config_.use_slots) {
@@ -707,7 +769,7 @@ Status InitCommand::write_files() {
 Status InitCommand::write_password_files() {
     if (is_file_to_create(config_.pool_passwd)) {
         SecretText text(kPoolPasswdHead);
-        if (!login_password_.empty() && config_.auth_user.empty()) {
+        if (cluster_.is_hosted && !login_password_.empty() && config_.auth_user.empty()) {
             const std::string user = cluster_.primary.user();
             if (auto with_user = with_password_entry(text.view(), user, PlainSecret{login_password_})) {
                 text = std::move(*with_user);

@@ -13,6 +13,7 @@
 #include <curl/curl.h>
 #include <filesystem>
 #include <set>
+#include <tuple>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -53,7 +54,8 @@ void inspect_passwords(InspectedCluster &cluster) {
 
 class ClusterSearch {
   public:
-    ClusterSearch(InitLogin &login, const Config &config) : login_(login), config_(config) {}
+    ClusterSearch(InitLogin &login, const Config &config, std::string other_site)
+        : login_(login), config_(config), other_site_(std::move(other_site)) {}
 
     Status inspect_named() {
         std::vector<ServerAddress> addresses = login_.servers();
@@ -71,8 +73,9 @@ class ClusterSearch {
                 continue;
             }
             if (!is_named && !info->in_recovery &&
-                is_hosted(*info, detect_cluster_manager(*link), find_refused_functions(*link) != 0)) {
-                continue; // a provider's standby knows the primary by an address that may change
+                (!other_site_.empty() ||
+                 is_hosted(*info, detect_cluster_manager(*link), find_refused_functions(*link) != 0))) {
+                continue; // the other site's primary, or a provider's at an address that may change
             }
             if (is_of_other_cluster(*info)) {
                 return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
@@ -86,7 +89,9 @@ class ClusterSearch {
             }
             const ServerAddress source = info->source;
             add(std::move(*link), std::move(*info));
-            if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end()) {
+            if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end() &&
+                !is_at_other_site(other_site_, source) &&
+                !(inspected_.size() > 1 && is_named && standby_leader() != inspected_.end())) {
                 addresses.push_back(source);
             }
         }
@@ -116,26 +121,37 @@ class ClusterSearch {
     }
 
     Result<InspectedCluster> finish() {
-        const auto current = primary();
+        const auto current = primary() != inspected_.end() ? primary() : standby_leader();
         if (current == inspected_.end()) {
-            return make_error("could not reach a primary:{}", problems_);
+            return make_error("could not reach a primary:{}{}", problems_,
+                              inspected_.empty() ? ""
+                                                 : "\nIf the primary is at another site, add --standby-cluster=HOST");
         }
         if (const Status clear = check_choice(*current); !clear) {
             return clear.error();
         }
         InspectedCluster cluster;
+        if (current->info.in_recovery) {
+            auto link = read_site_link(current->link, current->info, other_site_);
+            if (!link) {
+                return link.error();
+            }
+            cluster.site_link = std::move(*link);
+            std::erase_if(unreachable_,
+                          [&](const UnreachableServer &one) { return one.address == current->info.source; });
+        }
         cluster.members.push_back(current->info);
         cluster.primary = std::move(current->link);
         for (InspectedServer &one : inspected_) {
             const bool is_former = !one.info.in_recovery && one.info.timeline < current->info.timeline;
-            if (one.info.in_recovery || is_former) {
+            if ((one.info.in_recovery && &one != &*current) || is_former) {
                 (is_former ? cluster.former : cluster.members).push_back(std::move(one.info));
             }
         }
         cluster.unreachable = std::move(unreachable_);
         cluster.manager = detect_cluster_manager(cluster.primary);
         cluster.refuses_functions = find_refused_functions(cluster.primary) != 0;
-        cluster.is_hosted = is_hosted(current->info, cluster.manager, cluster.refuses_functions);
+        cluster.is_hosted = !cluster.site_link && is_hosted(current->info, cluster.manager, cluster.refuses_functions);
         if (cluster.is_hosted) {
             cluster.provider_is_assumed = cluster.manager.empty() && !cluster.refuses_functions;
             if (cluster.manager.empty()) {
@@ -240,7 +256,36 @@ class ClusterSearch {
         return found;
     }
 
+    bool is_own_server(const ServerAddress &server) const {
+        const auto is_same = [&server](const ServerAddress &other) { return is_same_server(server, other); };
+        return is_configured(server) || std::ranges::any_of(login_.servers(), is_same) ||
+               std::ranges::any_of(inspected_, [&](const InspectedServer &one) { return is_same(one.info.address); });
+    }
+
+    // Among servers that are all standbys, returns the one that streams from another site. Unless that site is given,
+    // every named server must have answered, and no other tool may manage them.
+    std::vector<InspectedServer>::iterator standby_leader() {
+        auto found = inspected_.end();
+        const auto rank = [this](const ServerInfo &server) {
+            const bool is_outside = !server.source.host.empty() && !is_own_server(server.source);
+            return std::tuple(is_at_other_site(other_site_, server.source), is_outside, !server.replicas.empty());
+        };
+        for (auto one = inspected_.begin(); one != inspected_.end(); ++one) {
+            found = found == inspected_.end() || rank(one->info) > rank(found->info) ? one : found;
+        }
+        if (found == inspected_.end() || !other_site_.empty()) {
+            return found;
+        }
+        const bool is_clear = std::get<1>(rank(found->info)) && by_name_.size() == login_.servers().size() &&
+                              found->info.login_is_superuser && detect_cluster_manager(found->link).empty();
+        return is_clear ? found : inspected_.end();
+    }
+
     Status check_choice(const InspectedServer &current) const {
+        if (!other_site_.empty() && !current.info.in_recovery) {
+            return make_error("{} is a primary, so this is no standby cluster; \"bctl site follow\" makes it one",
+                              name_of_server(current.info.address));
+        }
         for (size_t i = 0; i < inspected_.size(); i++) {
             const ServerInfo &other = inspected_[i].info;
             if (other.in_recovery || &inspected_[i] == &current) {
@@ -263,6 +308,7 @@ class ClusterSearch {
 
     InitLogin &login_;
     const Config &config_;
+    std::string other_site_;
     std::vector<InspectedServer> inspected_; // one entry per server
     size_t named_ = 0;                       // the first named_ entries of seen_ come from inspect_named()
     std::vector<UnreachableServer> unreachable_;
@@ -332,9 +378,9 @@ const UnreachableServer *InspectedCluster::find_unreachable(const ServerAddress 
     return found == unreachable.end() ? nullptr : &*found;
 }
 
-Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config) {
+Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config, const std::string &other_site) {
     for (bool has_waited = false;; has_waited = true) {
-        ClusterSearch search(login, config);
+        ClusterSearch search(login, config, other_site);
         if (Status named = search.inspect_named(); !named) {
             return named.error();
         }

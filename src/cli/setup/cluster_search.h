@@ -5,10 +5,12 @@
 #pragma once
 
 #include "cli/setup/config_files.h"
+#include "cli/setup/second_site.h"
 #include "cli/setup/server_info.h"
 #include "config/config.h"
 
 #include <functional>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -29,8 +31,9 @@ struct InspectedCluster {
     // The servers are run by a provider or an operator, behind names that move from one server to another. `members`
     // then has one entry for each name that the user gave, even if two names lead to the same server at present.
     bool is_hosted = false;
-    bool provider_is_assumed = false; // only the login's rights point to a provider
-    bool refuses_functions = false;   // see pgclient/optional_functions.h
+    std::optional<SiteLink> site_link; // set for a standby cluster, whose standby leader stands for the primary here
+    bool provider_is_assumed = false;  // only the login's rights point to a provider
+    bool refuses_functions = false;    // see pgclient/optional_functions.h
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
     std::vector<std::string> without_password; // up to ten roles that may log in but have no password
 
@@ -41,7 +44,10 @@ std::string name_of_server(const ServerAddress &server); // for messages
 
 // Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
 // not, if the configured servers show a later failover. Waits for servers that may be waking up.
-Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config);
+//
+// Standbys are a standby cluster if `other_site` names the servers that they follow, if the user has named several and
+// nothing else, or if their primary sends them WAL but refuses the login.
+Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config, const std::string &other_site = {});
 
 // Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on
 // TCP, because pg_hba.conf has other rules for sockets.

@@ -316,7 +316,9 @@ ConfigSection draft_clients(const ExistingConfig &existing, const OwnRoles &own,
     const bool knows = existing.sets("health_check_password");
     part.settings.emplace_back("auth_user", own.user);
     part.settings.emplace_back("auth_password", knows ? existing.config.health_check_password : own.user_password);
-    part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
+    if (!own.is_given_superuser) {
+        part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
+    }
     if (passwords == ClientPasswords::from_servers_with_md5) {
         part.settings.emplace_back("client_auth_method", "md5"); // users with a SCRAM verifier still use SCRAM
     }

@@ -79,8 +79,10 @@ struct OwnRoles {
     std::string user_password = {}; // newly generated; used only if the configuration has none
     std::string admin_password = {};
     std::string database = "postgres"; // the database that these roles log in to
+    bool is_given_superuser =
+        false; // no role can be created, so `user` is the user's own login and serves all purposes
 
-    std::string admin() const { return user + "_admin"; }
+    std::string admin() const { return is_given_superuser ? user : user + "_admin"; }
     std::string replicator() const { return user + "_replication"; } // only in a site
 };
 // Returns the name of the first of these roles that an earlier run has written, which may have had another --role.

@@ -1,6 +1,7 @@
 #include "cli/setup/failover_settings.h"
 
 #include "common/text.h"
+#include "config/other_site.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 
@@ -62,6 +63,10 @@ std::vector<std::string> failover_advice(const Config &config, const ConfigSourc
 }
 
 std::vector<std::string> automatic_actions(const Config &config) {
+    if (is_standby_cluster(config)) {
+        return {"If the standby leader fails, another node streams from the other site in its place.",
+                "No node is promoted until you run \"bctl site take-over\". Then failover works as at any site."};
+    }
     using Seconds = std::chrono::duration<double>;
     const uint64_t limit = config.failover_require_lag_below;
     std::vector<std::string> actions{

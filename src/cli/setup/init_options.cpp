@@ -3,6 +3,7 @@
 #include "common/network.h"
 #include "common/options.h"
 #include "common/text.h"
+#include "config/other_site.h"
 #include "pgclient/conninfo.h"
 
 #include <algorithm>
@@ -56,6 +57,9 @@ Status check_init_options(const InitOptions &options) {
     if (options.take_over && (options.no_failover || options.print_sql)) {
         return make_error("--take-over cannot be used with {}", options.no_failover ? "--no-failover" : "--print-sql");
     }
+    if (const auto servers = parse_site_servers(options.standby_cluster); !servers) {
+        return make_error("--standby-cluster: {}", servers.error().message);
+    }
     if (!options.cluster) {
         return options.address.empty() && options.cluster_name.empty()
                    ? Status(Ok{})
@@ -64,6 +68,7 @@ Status check_init_options(const InitOptions &options) {
     const std::pair<bool, const char *> excluded[] = {{!options.conninfo.empty(), "a connection string, -p, -U or -d"},
                                                       {!options.directory.empty(), "--directory"},
                                                       {!options.listen.empty(), "--listen"},
+                                                      {!options.standby_cluster.empty(), "--standby-cluster"},
                                                       {options.no_failover, "--no-failover"},
                                                       {options.print_sql, "--print-sql"},
                                                       {!options.start, "--no-start"}};
@@ -115,6 +120,7 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
         {"directory", 0, OptionValue::required, store_value(options.directory)},
         {"role", 0, OptionValue::required, store_value(options.role)},
         {"listen", 0, OptionValue::required, store_value(options.listen)},
+        {"standby-cluster", 0, OptionValue::required, store_filled("--standby-cluster", options.standby_cluster)},
         {"no-failover", 0, OptionValue::none, store_constant(options.no_failover, true)},
         {"synchronous", 0, OptionValue::none, store_constant(options.synchronous, true)},
         {"use-slots", 0, OptionValue::none, store_constant(options.use_slots, true)},

@@ -26,6 +26,9 @@ or a prompt.
 At a provider, give the provider's connection string with all host names. Its user need not be a superuser. That user's
 password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
 
+At a second site, list its standbys: they become a standby cluster. No role can be created there, so the login is
+stored if it works for the service. See SECOND_SITE.md.
+
   -h HOST, -p PORT, -U USER, -d DATABASE
                     as in psql; these replace CONNECTION, or override its parts
   --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
@@ -33,6 +36,8 @@ password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
   --take-over       promote standbys in place of another pgbalancer, which is gone for good
   --synchronous     lose no acknowledged commit in a failover: commits wait for a standby (sets synchronous_mode = on)
   --use-slots       keep WAL for standbys that are away, in replication slots (sets use_slots = on)
+  --standby-cluster=HOST[:PORT],...
+                    the servers are standbys that follow these servers of another site (sets standby_cluster)
   --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
   --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
   --no-start        do not start pgbalancer
@@ -55,6 +60,7 @@ struct InitOptions {
     std::string directory;
     std::string role = "pgbalancer";
     std::string listen; // empty = leave listen_addresses as it is
+    std::string standby_cluster;
     bool no_failover = false;
     bool synchronous = false;
     bool use_slots = false;

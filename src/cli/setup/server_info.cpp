@@ -101,7 +101,8 @@ const char *const kReplicasQuery =
     "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
     "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
     "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
-    "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
+    "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest|standby_cluster$)' ORDER "
+    "BY 1, 2";
 
 // Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
 const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
