@@ -37,8 +37,8 @@ def await_end(site, kind: str, result: str) -> None:
     await_condition(lambda: any(one.startswith(result) for one in all_outcomes(site, kind)), 30, f"a {kind} has {result}")
 
 
-def crash_the_deciding_pgbalancer(site) -> None:
-    deciding = next(balancer for balancer in site.balancers if "operation 1, PID" in balancer.log_text())
+def crash_pgbalancer_of(site, kind: str) -> None:
+    deciding = next(balancer for balancer in site.balancers if outcomes(balancer, kind))
     deciding.kill()
     restart([deciding])
 
@@ -58,6 +58,7 @@ def test_a_lost_leader_is_replaced_and_nothing_is_promoted(sites, members):
     site.start(members, standby_cluster=sites.a.address, **HASTY)
     await_states(site.balancers, LEADER, STANDBY)
     await_end(site, "failover", "succeeded")
+    failovers = all_outcomes(site, "failover")
 
     sites.link.cut()
     site.await_roles("lost", "standby")
@@ -65,7 +66,7 @@ def test_a_lost_leader_is_replaced_and_nothing_is_promoted(sites, members):
     await_states(site.balancers, LEADER, STANDBY)
     sites.link.mend()
     await_replication(sites, 1)
-    assert len(all_outcomes(site, "failover")) == 1
+    assert all_outcomes(site, "failover") == failovers
 
     end(site.nodes[0], signal.SIGKILL)
     await_states(site.balancers, "down", LEADER)
@@ -113,7 +114,7 @@ def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, member
     request(site.balancers[-1], "follow", servers=sites.b.address)
     await_condition(lambda: "follow_failed" in events.read_text().split(), 30, "the failure is reported")
 
-    crash_the_deciding_pgbalancer(site)
+    crash_pgbalancer_of(site, "follow")
     await_states(site.balancers, "quarantined, primary", STANDBY)
     obstacle = await_obstacle(site.balancer, "bctl site follow")
     assert "bctl site take-over" in obstacle
@@ -134,10 +135,14 @@ def test_an_interrupted_takeover_is_completed(sites, members, tmp_path):
     await_states(site.balancers, LEADER, STANDBY)
     for server in sites.a.nodes:
         end(server)
+    await_end(site, "failover", "succeeded")
+    obstacle = site.nodes[0].data / "postgresql.auto.conf.tmp"  # makes the ALTER SYSTEM before the promotion fail
+    obstacle.mkdir()
     request(site.balancers[-1], "take-over")
     await_end(site, "takeover", "failed")
 
-    crash_the_deciding_pgbalancer(site)
+    crash_pgbalancer_of(site, "takeover")
+    obstacle.rmdir()
     mended.touch()
     if members == 1:
         await_log(site.balancers, "no failover: pgbalancer has never known")
