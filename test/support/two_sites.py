@@ -7,9 +7,9 @@ from typing import Any
 
 from .balancer import PgBalancer
 from .bctl import Bctl
-from .moving_cluster import ADMIN, RECEIVER_RESTART_SECONDS, MovingCluster, installed, role_of
+from .moving_cluster import ADMIN, RECEIVER_RESTART_SECONDS, MovingCluster, installed, pid_in, role_of
 from .peers import Peers
-from .ports import free_port
+from .ports import free_port, is_listening
 from .postgres import HOST, PostgresServer
 from .rest_client import RestClient
 from .tempdirs import SessionDirectory
@@ -22,15 +22,15 @@ class Link:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._is_cut = False
-        self._listeners: list[socket.socket] = []
+        self._is_closed = threading.Event()
         self._connections: set[socket.socket] = set()
 
     def add(self, server: PostgresServer) -> int:
         """Returns the server's second port."""
-        listener = socket.create_server((HOST, free_port()))
-        self._listeners.append(listener)
-        threading.Thread(target=self._serve, args=(listener, server), daemon=True).start()
-        return int(listener.getsockname()[1])
+        port: int = free_port()
+        threading.Thread(target=self._serve, args=(port, server), daemon=True).start()
+        await_condition(lambda: is_listening(port))
+        return port
 
     def cut(self) -> None:
         """Ends all connections. New ones are closed at once, until mend() is called."""
@@ -43,7 +43,7 @@ class Link:
 
     def close(self) -> None:
         self.cut()
-        self._shut_down(*self._listeners)
+        self._is_closed.set()
 
     @staticmethod
     def _shut_down(*sockets: socket.socket) -> None:
@@ -51,10 +51,16 @@ class Link:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
 
-    def _serve(self, listener: socket.socket, server: PostgresServer) -> None:
-        with listener, contextlib.suppress(OSError):
-            while True:
-                threading.Thread(target=self._connect, args=(listener.accept()[0], server), daemon=True).start()
+    def _serve(self, port: int, server: PostgresServer) -> None:
+        """Listens only while the server runs. libpq tries the next host after a refusal, but not after a closed connection."""
+        while not self._is_closed.wait(0.02):
+            if pid_in(server) is None:
+                continue
+            with socket.create_server((HOST, port)) as listener:
+                listener.settimeout(0.05)
+                while pid_in(server) is not None:
+                    with contextlib.suppress(TimeoutError):
+                        threading.Thread(target=self._connect, args=(listener.accept()[0], server), daemon=True).start()
 
     def _connect(self, client: socket.socket, server: PostgresServer) -> None:
         with client, contextlib.suppress(OSError), socket.create_connection((HOST, server.port)) as upstream:
@@ -176,5 +182,9 @@ class TwoSites:
             for balancer in site.balancers:
                 balancer.stop()
                 print(f"--- site {name}\n{balancer.log_text()[-8000:]}")  # shown if the test has failed
+            for number, server in enumerate(site.nodes):
+                restarted = server.data / "pg_ctl.log"
+                text = server.log_text() + (restarted.read_text() if restarted.exists() else "")
+                print(f"--- site {name}, node {number}\n{text[-1500:]}")
         self.link.close()
         self.cluster.stop()

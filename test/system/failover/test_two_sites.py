@@ -48,14 +48,14 @@ def await_rows(server, source) -> None:
 
 
 def run(site, *arguments) -> str:
-    done = site.bctl(*arguments, "--yes", "--wait")
+    done = site.bctl(*arguments, "--yes")
     assert done.code == 0, done
     print("bctl", *arguments, "\n" + done.out + done.err)
     return done.out + done.err
 
 
 def refused(site, *arguments) -> str:
-    done = site.bctl(*arguments, "--yes", "--wait")
+    done = site.bctl(*arguments, "--yes")
     assert done.code != 0, done
     return done.out + done.err
 
