@@ -36,7 +36,9 @@ int run_leader_change(RunningOperation &op) {
     if (!is_switchover && op.shared.primary_node() >= 0) {
         return op.reporter.fail("the standby leader is back");
     }
-    if (op.reporter.must_stop() || !op.leads()) {
+    // The mandate counts only when the other pgbalancers have applied the failover's hold.
+    const auto may_go_on = [&op] { return op.leads() || op.reporter.must_stop(); };
+    if (!op.await(may_go_on, kStatementTime, std::chrono::milliseconds(1)) || op.reporter.must_stop()) {
         return op.reporter.fail(kStoppedEarly);
     }
     op.reporter.progress(30, fmt::format("pointing {} to the other site", op.name(leader)));
