@@ -2,13 +2,15 @@
 //
 // Each step is an ordinary operation, and begins only while all standbys stream. A switchover restarts the primary, as
 // a standby. The primary is restarted in place if no switchover is possible, if a switchover would lose a logical
-// replication slot, or if the primary must come first.
+// replication slot, or if the primary must come first. A standby is *held* while it must keep a higher limit, such as
+// max_connections, than the stored one. It restarts after the primary, and also before if other changes wait there.
 #include "bctl/session.h"
 #include "common/text_table.h"
 #include "ipc/operation_hints.h"
 
 #include <algorithm>
 #include <cstdio>
+#include <set>
 #include <thread>
 #include <vector>
 
@@ -134,6 +136,14 @@ class RollingRestart {
             !working) {
             return working;
         }
+        return choose_nodes();
+    }
+
+    Step choose_nodes() {
+        const auto restarts_primary = [this](const NodeState &node) {
+            return node.id == primary_ && node.pending == true;
+        };
+        held_ = std::ranges::any_of(nodes_, restarts_primary) ? nodes_in_state("held") : std::set<int64_t>();
         for (const NodeState &node : nodes_) {
             if (line_.if_pending && !node.pending) {
                 return Failure{ExitCode::conflict,
@@ -141,13 +151,42 @@ class RollingRestart {
                                            "sr_check_period, or omit --if-pending",
                                            node.id)};
             }
-            if (line_.if_pending && node.pending == false) {
-                skip(node.id, "no parameter change is waiting for a restart");
-            } else {
+            if (node.pending == true || (!line_.if_pending && !held_.contains(node.id))) {
                 remaining_.push_back(node.id);
+            } else if (!held_.contains(node.id)) {
+                skip(node.id, "no parameter change is waiting for a restart");
             }
         }
         std::stable_partition(remaining_.begin(), remaining_.end(), [this](int64_t id) { return id != primary_; });
+        for (const NodeState &node : nodes_) {
+            if (held_.contains(node.id)) {
+                remaining_.push_back(node.id);
+            }
+        }
+        return Ok{};
+    }
+
+    // Returns the nodes on which a parameter has this state. An older pgbalancer has no such list.
+    std::set<int64_t> nodes_in_state(std::string_view state) {
+        const auto listed = session_.api().get("parameters");
+        std::set<int64_t> ids;
+        for (const Json &row : listed ? listed->member("parameters").elements() : std::vector<Json>()) {
+            if (row.member("state").string() == state) {
+                ids.insert(row.member("node_id").integer().value_or(-1));
+            }
+        }
+        return ids;
+    }
+
+    // Once a held standby has replayed the primary's start, a round writes its lower limit.
+    Step await_release(int64_t id) {
+        PollTimer timer(line_.seconds.value_or(kRejoinTime));
+        while (!nodes_in_state("pending_restart").contains(id)) {
+            if (!timer.sleep()) {
+                return Failure{ExitCode::failed,
+                               fmt::format("node {} has not got the lower limit; see \"bctl parameters\"", id)};
+            }
+        }
         return Ok{};
     }
 
@@ -174,9 +213,13 @@ class RollingRestart {
 
     Step restart_next() {
         int64_t id = remaining_.front();
+        const bool awaits_primary = std::ranges::count(remaining_, primary_) > 0;
+        if (Step released = held_.contains(id) && !awaits_primary ? await_release(id) : Ok{}; !released) {
+            return released;
+        }
         const std::optional<Json> switchover = id == primary_ ? plan_switchover() : std::nullopt;
         Step done = switchover ? switch_over(*switchover) : restart(id);
-        if (!done && done.error().message.ends_with(kRestartPrimaryFirst) && remaining_.back() == primary_) {
+        if (!done && done.error().message.ends_with(kRestartPrimaryFirst) && awaits_primary) {
             show_step(done.error().message);
             id = primary_;
             done = restart(id);
@@ -184,7 +227,7 @@ class RollingRestart {
         if (!done) {
             return done;
         }
-        std::erase(remaining_, id);
+        remaining_.erase(std::ranges::find(remaining_, id));
         restarted_.push_back(id);
         if (Step read = read_nodes(); !read) {
             return read;
@@ -274,7 +317,8 @@ class RollingRestart {
     const CommandLine &line_;
     NodeStates nodes_; // all that are not detached
     int64_t primary_ = -1;
-    std::vector<int64_t> remaining_; // the primary is last
+    std::vector<int64_t> remaining_; // only held standbys follow the primary
+    std::set<int64_t> held_;
     std::vector<int64_t> restarted_;
     std::vector<int64_t> skipped_;
 };

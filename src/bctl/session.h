@@ -74,6 +74,10 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const CommandRe
 ExitCode show_why(Session &session, const CommandLine &line);    // in why_command.cpp
 ExitCode restart_all(Session &session, const CommandLine &line); // in rolling_restart.cpp
 
+// In parameter_commands.cpp.
+ExitCode show_server_parameters(Session &session, const CommandLine &line);
+ExitCode set_server_parameters(Session &session, const CommandLine &line);
+
 // In top_command.cpp.
 ExitCode show_top(Session &session, const CommandLine &line);
 ExitCode show_advice(Session &session, const CommandLine &line);

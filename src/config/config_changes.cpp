@@ -274,8 +274,12 @@ std::string digest_of_overrides(std::string_view overrides) {
 } // namespace
 
 std::string described_changes(std::string_view changes, std::string_view overrides, std::string_view description) {
-    return fmt::format("{}{}\n{}{}\n{}", kDigestComment, digest_of_overrides(overrides), kDescriptionComment,
-                       visible(description), changes);
+    return fmt::format("{}{}\n{}", kDigestComment, digest_of_overrides(overrides),
+                       described_changes(changes, description));
+}
+
+std::string described_changes(std::string_view changes, std::string_view description) {
+    return fmt::format("{}{}\n{}", kDescriptionComment, visible(description), changes);
 }
 
 Status check_overrides_unchanged(std::string_view changes, std::string_view overrides) {

@@ -10,6 +10,7 @@
 #include "config/other_site.h"
 #include "config/parameter_types.h"
 #include "config/parameters.h"
+#include "config/server_parameters.h"
 #include "config/value_text.h"
 
 #include <algorithm>
@@ -201,6 +202,19 @@ void check_discovery(const ConfigCheck &check) {
         }
     } else if (const auto urls = discovery_urls(check.config.backend_discovery); uses_discovery(check) && !urls) {
         check.error("backend_discovery", "backend_discovery: {}", urls.error().message);
+    }
+}
+
+void check_server_parameters(const ConfigCheck &check) {
+    const auto parameters = parse_server_parameters(check.config.server_parameters);
+    if (!parameters) {
+        check.error("server_parameters", "server_parameters: {}", parameters.error().message);
+        return;
+    }
+    for (const auto &[name, value] : *parameters) {
+        if (const std::string why = why_not_settable(name, value); !why.empty()) {
+            check.error("server_parameters", "server_parameters: {}", why);
+        }
     }
 }
 
@@ -710,6 +724,7 @@ void check_consistency(const ConfigCheck &check) {
     check_backends(check);
     check_entries(check);
     check_discovery(check);
+    check_server_parameters(check);
     check_standby_cluster(check);
     check_synchronous_mode(check);
     check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);

@@ -906,13 +906,16 @@ constexpr Parameter kTable[] = {
      "Keeps WAL for each node in a replication slot, which follows promotions.",
      "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "
      "The parameter has no effect with backend_discovery."},
+    {"server_parameters", failover, TextType{&Config::server_parameters, TextKind::command}, kGuardedReload,
+     "PostgreSQL's parameters that every server gets with ALTER SYSTEM, as a JSON object of strings.",
+     "'bctl parameters set' and 'bctl parameters reset' change this parameter, after PostgreSQL has checked the values."},
     {"standby_cluster", failover, TextType{&Config::standby_cluster, TextKind::items}, kGuardedReload,
      "The servers of another site, whose primary this cluster follows as a standby cluster.",
      "Write HOST or HOST:PORT for each server, separated by commas. A standby cluster takes no writes. "
      "'bctl site follow' and 'bctl site take-over' change this parameter."},
     {"standby_cluster_slot", failover, TextType{&Config::standby_cluster_slot, TextKind::plain}, kReload,
      "The replication slot at the other site through which the standby leader streams.",
-     "If empty, the standby leader uses no slot."},
+     "If empty, use_slots chooses the name pgbalancer_site. pgbalancer creates the slot if it is missing."},
     {"standby_cluster_max_lag", failover, seconds(&Config::standby_cluster_max_lag, 0ms, kLongest), kReload,
      "A node of a standby cluster serves no reads while it lags behind the other site by more than this time.",
      "0 means no limit."},

@@ -96,6 +96,7 @@ int Supervisor::run() {
         }
         event_command_.check();
         slots_.check(!stopping_ && !operations_.running());
+        parameters_.check(stopping_.has_value());
         upgrade_.advance();
         if (upgrade_.is_saved()) {
             replace_program();

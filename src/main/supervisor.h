@@ -14,6 +14,7 @@
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
+#include "main/operations/parameter_keeper.h"
 #include "main/operations/scheduler.h"
 #include "main/operations/slot_keeper.h"
 #include "main/process/child_policy.h"
@@ -201,6 +202,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
     EventCommand event_command_{parts_.title, config_, shared_};
     SlotKeeper slots_{parts_.title, config_, shared_, nodes_, watch_};
+    ParameterKeeper parameters_{{loop_, parts_.title, config_, shared_, operations_, requests_, watch_}};
     ServerGuard guard_{{.loop = loop_, .title = parts_.title, .config = config_, .shared = shared_, .nodes = nodes_}};
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     Upgrade upgrade_{loop_, parts_.title, children_, *this};

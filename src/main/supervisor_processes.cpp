@@ -132,7 +132,8 @@ void Supervisor::reap(pid_t pid, int wait_status) {
         return;
     }
     if (passwords_.reap(pid) || secrets_.reap(pid, wait_status) || event_command_.reap(pid) ||
-        slots_.reap(pid, wait_status) || upgrade_.reap(pid, wait_status) || guard_.reap(pid, wait_status)) {
+        slots_.reap(pid, wait_status) || parameters_.reap(pid, wait_status) || upgrade_.reap(pid, wait_status) ||
+        guard_.reap(pid, wait_status)) {
         return;
     }
     ChildRecord *child = children_.find(pid);

@@ -2,6 +2,7 @@
 #include "common/text.h"
 #include "failover/commit_holders.h"
 #include "failover/operation.h"
+#include "failover/operations/parameter_restart.h"
 #include "failover/operations/steps.h"
 #include "ipc/operation_hints.h"
 #include "pgclient/server_text.h"
@@ -32,6 +33,22 @@ std::string conditions_text(const RestartConditions &conditions) {
     return text.empty() ? "-" : text.substr(2);
 }
 
+namespace {
+
+// Returns 0 if the value is unknown. In a standby cluster, only the WAL shows the value of the other site's primary.
+int64_t limit_of_primary(RunningOperation &op, int node, const std::string &name) {
+    if (op.snapshot(op.operation.old_primary).standby_leader) {
+        const std::vector<int64_t> replayed = replayed_limits(op, node);
+        const auto index = static_cast<size_t>(std::ranges::find(kStandbyLimits, name) - kStandbyLimits.begin());
+        return index < replayed.size() ? replayed[index] : 0;
+    }
+    const auto row =
+        op.query_row(op.operation.old_primary, fmt::format("SELECT current_setting({})", sql_literal(name)));
+    return row ? number_or_zero<int64_t>(row->front()) : 0;
+}
+
+} // namespace
+
 Status check_standby_limits(RunningOperation &op, int node) {
     const auto lowered = op.query(
         node,
@@ -42,10 +59,12 @@ Status check_standby_limits(RunningOperation &op, int node) {
         "'^[0-9]+$' THEN coming::numeric < setting::numeric END");
     const int primary = op.operation.old_primary;
     for (const auto &limit : lowered &&primary >= 0 ? *lowered : Rows()) {
-        const auto needed = op.query_row(primary, fmt::format("SELECT current_setting({})", sql_literal(limit.at(0))));
-        if (needed && number_or_zero<int64_t>(limit.back()) < number_or_zero<int64_t>(needed->front())) {
-            return make_error("a standby needs {} = {} or more, but {} would start with {}; {}", limit.front(),
-                              needed->front(), op.name(node), limit.back(), kRestartPrimaryFirst);
+        const int64_t needed = limit_of_primary(op, node, limit.at(0));
+        if (number_or_zero<int64_t>(limit.back()) < needed) {
+            return make_error("a standby needs {} = {} or more, but {} would start with {}; {}", limit.front(), needed,
+                              op.name(node), limit.back(),
+                              op.snapshot(primary).standby_leader ? "lower it at the other site first"
+                                                                  : kRestartPrimaryFirst);
         }
     }
     return Ok{};
@@ -79,13 +98,14 @@ class Restart {
   public:
     explicit Restart(RunningOperation &op)
         : op_(op), node_(op.operation.node), is_primary_(node_ == op.operation.old_primary),
-          drain_(op, node_, op.terminate || op.force) {}
+          is_standby_leader_(is_primary_ && op.snapshot(node_).standby_leader),
+          drain_(op, node_, op.terminate || op.force), pending_(op, node_) {}
 
     int run() {
         op_.reporter.progress(5, "checking " + op_.name(node_));
         const Result<ServerState> before = query_state(kStatementTime);
         if (const std::string why = why_not(before); !why.empty()) {
-            return op_.reporter.fail(fmt::format("not restarted: {}", why));
+            return fail(fmt::format("not restarted: {}", why), blames_parameters(why));
         }
         if (before) {
             start_time_ = before->start_time;
@@ -102,16 +122,32 @@ class Restart {
     }
 
   private:
+    // Returns true if pgbalancer or restart_command has refused to stop the server because of its parameters.
+    static bool blames_parameters(std::string_view why) {
+        return why.find("the server would not start") != std::string_view::npos &&
+               why.find("pg_hba.conf") == std::string_view::npos;
+    }
+
+    // Stored values that one server cannot start with must not wait in the files of the others.
+    int fail(const std::string &why, bool cannot_start) {
+        const std::string remark = cannot_start && !pending_.empty() ? pending_.take_back() : "";
+        constexpr size_t kRoom = decltype(Operation::message)::kMaxBytes;
+        return op_.reporter.fail(remark.empty() ? why
+                                                : shortened(why, kRoom - std::min(remark.size(), kRoom / 2)) + remark);
+    }
+
     // Does the slow parts of the shutdown in advance, while clients still work. Fails only if a slow archiver cannot be
     // paused and the restart is not forced. Other failures just make the stop take longer.
     Status prepare() {
-        if (is_primary_) {
+        const bool writes_wal = is_primary_ && !is_standby_leader_;
+        if (writes_wal) {
             if (Status paused = pause_slow_archiver(op_, node_); !paused && !op_.force) {
                 return paused;
             }
         }
+        pending_.leave_former_values();
         (void)op_.execute(node_, "CHECKPOINT", op_.config.failover_command_timeout);
-        if (is_primary_) {
+        if (writes_wal) {
             limit_senders_at_shutdown(op_, node_);
         }
         return Ok{};
@@ -144,10 +180,11 @@ class Restart {
         if (!row) {
             return row.error();
         }
-        return ServerState{.facts = {.pending = (*row)[2] == "t",
-                                     .role = (*row)[0] == "t" ? NodeRole::standby : NodeRole::primary,
-                                     .version = number_or_zero<int32_t>((*row)[1])},
-                           .start_time = (*row)[3]};
+        return ServerState{
+            .facts = {.pending = (*row)[2] == "t",
+                      .role = (*row)[0] == "t" && !is_standby_leader_ ? NodeRole::standby : NodeRole::primary,
+                      .version = number_or_zero<int32_t>((*row)[1])},
+            .start_time = (*row)[3]};
     }
 
     // Returns why the restart is refused, or "". A server that is down is restarted only if no conditions are given.
@@ -159,7 +196,7 @@ class Restart {
         if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
             return unmet;
         }
-        if (state && state->facts.role == NodeRole::standby && !op_.force) {
+        if (state && (state->facts.role == NodeRole::standby || is_standby_leader_) && !op_.force) {
             if (const Status fits = check_standby_limits(op_, node_); !fits) {
                 return fits.error().message;
             }
@@ -209,11 +246,19 @@ class Restart {
                                     .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
                                     .timeout = op_.restart.timeout});
         if (!ended) {
-            return op_.reporter.fail(ended.error().message);
+            return fail(ended.error().message,
+                        blames_parameters(ended.error().message) || (!pending_.empty() && was_stopped()));
         }
         op_.reporter.progress(80, fmt::format("waiting for {} to accept connections", op_.name(node_)));
         const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
         return finish(await_return(std::max(op_.restart.timeout - passed, 0ms)));
+    }
+
+    // After a failed start, pgbalancer-server starts the server again with the former values.
+    bool was_stopped() {
+        Result<ServerState> now = query_state(kStatementTime);
+        now = now ? now : await_return(kBeginTime);
+        return !now || now->start_time != start_time_;
     }
 
     // Waits until the server has restarted. Returns the result of the last query, which may be an error.
@@ -233,9 +278,10 @@ class Restart {
     int finish(const Result<ServerState> &now) {
         const std::string name = op_.name(node_);
         if (!now || now->start_time == start_time_) {
-            return op_.reporter.fail(
+            return fail(
                 now ? fmt::format("{} was not restarted, although restart_command succeeded", name)
-                    : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message));
+                    : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message),
+                !now && !op_.reporter.must_stop());
         }
         if (is_primary_) {
             if (now->facts.role != NodeRole::primary) {
@@ -253,8 +299,10 @@ class Restart {
 
     RunningOperation &op_;
     int node_;
-    bool is_primary_;
+    bool is_primary_; // or the standby leader, which has the primary's place
+    bool is_standby_leader_;
     TransactionDrain drain_;
+    PendingValues pending_;
     std::string warnings_;   // each warning is preceded by "; "
     std::string start_time_; // the postmaster's start time before the restart; empty if the server did not answer
 };

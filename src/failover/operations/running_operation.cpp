@@ -53,6 +53,32 @@ bool Reporter::await_answer(OperationStep step, int node) {
     return std::exchange(permitted_, false) && !supervisor_gone_;
 }
 
+AnswerBody Reporter::configure(std::string_view changes) {
+    RequestBody request{};
+    request.kind = RequestKind::configure;
+    request.node = -1;
+    const auto sealed = seal_text(changes);
+    const bool sent =
+        sealed && control_.send(ControlType::request, std::as_bytes(std::span(&request, 1)), sealed->get());
+    while (sent && !configured_ && !supervisor_gone_) {
+        surroundings_.await_input(control_.fd());
+        read_messages();
+    }
+    AnswerBody none{};
+    none.code = AnswerCode::unavailable;
+    std::string_view("the supervisor has not answered").copy(none.message, sizeof none.message - 1);
+    return std::exchange(configured_, std::nullopt).value_or(none);
+}
+
+void Reporter::answer(AnswerCode code, std::string_view message, std::string_view text) {
+    AnswerBody body{};
+    body.code = code;
+    shortened(message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
+    if (const auto sealed = seal_text(text)) { // else the supervisor answers when this process has ended
+        (void)control_.send(ControlType::answer, std::as_bytes(std::span(&body, 1)), sealed->get());
+    }
+}
+
 void Reporter::report(OperationStep step, int percent, int node, std::string_view text) {
     percent_ = percent;
     OperationReportBody body{
@@ -89,6 +115,7 @@ void Reporter::read_messages() {
         } else {
             permitted_ = permitted_ || (*received)->type == ControlType::proceed;
             canceled_ = canceled_ || (*received)->type == ControlType::stop_operation;
+            configured_ = (*received)->type == ControlType::answer ? (*received)->body_as<AnswerBody>() : configured_;
         }
     }
 }

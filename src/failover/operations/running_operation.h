@@ -48,6 +48,10 @@ class Reporter {
     // Likewise asks the supervisor to store the operation's value of standby_cluster.
     bool await_following() { return await_answer(OperationStep::following, -1); }
     void release() { report(OperationStep::release, percent_, -1, {}); }
+    // Has the supervisor store these changes of pgbalancer's parameters, and blocks until it has answered.
+    AnswerBody configure(std::string_view changes);
+    // For a task of failover/parameter_task.h: answers its request.
+    void answer(AnswerCode code, std::string_view message, std::string_view text);
     // These report the operation's outcome, which also appears in the log. They return the process's exit code.
     int succeed(std::string_view outcome);
     int fail(std::string_view why);
@@ -68,6 +72,7 @@ class Reporter {
     int percent_ = 0;
     bool supervisor_gone_ = false;
     bool canceled_ = false;
+    std::optional<AnswerBody> configured_;
     bool permitted_ = false; // the answer to await_permission() has arrived
 };
 

@@ -16,6 +16,8 @@ inline constexpr std::string_view kOverridesHaveChanged = "another request has c
 
 // `overrides` is the text from which `changes` were derived. `description` is one line.
 std::string described_changes(std::string_view changes, std::string_view overrides, std::string_view description);
+// Likewise for changes that do not depend on the present text.
+std::string described_changes(std::string_view changes, std::string_view description);
 
 // Fails if `changes` were derived from other settings than those in `overrides`. Plain changes always pass.
 Status check_overrides_unchanged(std::string_view changes, std::string_view overrides);

@@ -649,6 +649,15 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
 // ---- While an operation runs ----
 
 void ClusterOperations::on_message(ControlMessage message) {
+    if (message.type == ControlType::request && parts_.configure) { // a restart takes PostgreSQL's parameters back
+        const Result<std::string> changes = read_sealed_text(message.fd);
+        const Status done = changes ? parts_.configure(*changes) : changes.error();
+        AnswerBody answer{};
+        answer.code = done ? AnswerCode::done : AnswerCode::invalid;
+        (done ? "" : done.error().message).copy(answer.message, sizeof answer.message - 1);
+        (void)link_->send_body(ControlType::answer, answer);
+        return;
+    }
     const auto report = message.body_as<OperationReportBody>();
     if (message.type != ControlType::operation_report || !report || report->id != operation_.id ||
         report->node >= shared_.node_count()) {

@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
+#include "config/other_site.h"
 #include "failover/citus.h"
 #include "failover/conditions.h"
 
@@ -33,7 +34,8 @@ void SlotKeeper::check(bool may_run) {
 }
 
 void SlotKeeper::check_slots() {
-    const bool is_regular = nodes_.has_slots() || passes_on_replication_password(config_);
+    const bool is_regular =
+        nodes_.has_slots() || passes_on_replication_password(config_) || is_standby_cluster(config_);
     if (!is_regular && config_.synchronous_mode == SynchronousMode::off) {
         if (runs_slots_) {
             control_.reset();
@@ -65,7 +67,7 @@ void SlotKeeper::check_citus() {
         }
         citus_ = {.primary = primary};
     }
-    if (pid_ != 0 || citus_.is_done || monotonic_now() < citus_.not_before) {
+    if (pid_ != 0 || citus_.is_done || is_standby_cluster(config_) || monotonic_now() < citus_.not_before) {
         return;
     }
     citus_.not_before = monotonic_now() + kCitusPeriod;

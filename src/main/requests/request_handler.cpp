@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "main/nodes/cluster_report.h"
+#include "main/operations/parameter_keeper.h"
 #include "main/requests/watchdog_client.h"
 #include "shm/names.h"
 #include "shm/shared_state.h"
@@ -183,6 +184,9 @@ void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Re
 void RequestHandler::forget(const Requester &gone) {
     std::erase_if(waiting_, [&gone](const Waiting &waiting) { return waiting.requester == &gone; });
     std::erase_if(awaiting_agreement_, [&gone](const AwaitedAgreement &request) { return request.requester == &gone; });
+    if (parameters_ != nullptr) {
+        parameters_->forget(gone);
+    }
     if (watchdog_ != nullptr) {
         watchdog_->leader_requests().forget(gone);
         watchdog_->credentials().forget(gone);
@@ -225,6 +229,13 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody
     case RequestKind::reload:
     case RequestKind::set:
     case RequestKind::configure: return reload(request, text, from);
+    case RequestKind::change_parameters:
+    case RequestKind::ask_servers:
+        if (parameters_ == nullptr) {
+            return invalid("unknown request");
+        }
+        parameters_->ask(request, text, from);
+        return std::nullopt;
     case RequestKind::reopen_logs: {
         const Status done = service_.reopen_logs();
         return done ? Outcome{.message = "log files were reopened"} : unavailable(done.error().message);
@@ -659,6 +670,7 @@ bool RequestHandler::is_for_leader(RequestKind kind) const {
     case RequestKind::set:
     case RequestKind::reopen_logs:
     case RequestKind::reconnect:
+    case RequestKind::ask_servers:
     case RequestKind::show_maintenance: return false;
     default: return is_about_peers(kind) || !watchdog_->leads();
     }

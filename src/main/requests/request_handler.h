@@ -20,6 +20,8 @@
 
 namespace pgbalancer {
 
+class ParameterKeeper;
+
 // Maintenance mode. While it is on, pgbalancer changes nothing on the servers by itself: it starts no
 // failover and repoints no standby. Clients are served as usual, and operators' requests are carried out.
 //
@@ -107,6 +109,8 @@ class RequestHandler {
     void handle(const RequestBody &request, const UniqueFd &text, Requester &from);
     // Drops the pending requests of a requester that has gone, so that no answer is sent to it.
     void forget(const Requester &gone);
+    // `parameters` gets the requests about PostgreSQL's parameters. It must outlive every requester.
+    void join(ParameterKeeper &parameters) { parameters_ = &parameters; }
 
     // The parts of a reload that did not take effect. on_reloaded() gets them when every process has answered.
     struct ReloadProblems {
@@ -202,6 +206,7 @@ class RequestHandler {
     TimerEvent poll_timer_;
     std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
     int64_t paused_since_us_ = 0;
+    ParameterKeeper *parameters_ = nullptr;
     WatchdogClient *watchdog_ = nullptr;
     std::vector<AwaitedAgreement> awaiting_agreement_;
     TimerEvent agreement_timer_;

@@ -79,6 +79,8 @@ bool SupervisorRequests::on_answer(const ControlMessage &message) {
     if (pending.empty()) {
         return true; // the answer is late: the caller has already received a timeout error
     }
+    const Result<std::string> text = message.fd ? read_sealed_text(message.fd) : std::string();
+    answer_text_ = text ? *text : "";
     ApiCall &call = pending.mapped().call;
     if (Reply reply = pending.mapped().handler(call, *answer)) {
         api_.respond(call, std::move(*reply));

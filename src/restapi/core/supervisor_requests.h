@@ -32,6 +32,8 @@ class SupervisorRequests {
     Reply send(ApiCall &call, RequestBody request, OnAnswer on_success, int text = -1);
     // Like send(), but `handler` also receives refusals.
     Reply send_unchecked(ApiCall &call, RequestBody request, OnAnswer handler, int text = -1);
+    // Returns the text that came with the answer in a sealed memfd. Valid only while that answer's handler runs.
+    const std::string &answer_text() const { return answer_text_; }
     // Handles an answer of the supervisor or of a worker. Returns false for any other or a malformed message.
     [[nodiscard]] bool on_answer(const ControlMessage &message);
 
@@ -69,6 +71,7 @@ class SupervisorRequests {
     ControlChannel &control_;
     ApiServer &api_;
     uint64_t last_tag_ = 0;
+    std::string answer_text_;
     std::unordered_map<uint64_t, PendingRequest> requests_; // by RequestBody::tag
     std::vector<PendingOperation> operations_;
     Surveys surveys_;

@@ -205,9 +205,10 @@ const StaticFile *find_static_file(std::string_view name) {
 const ApiDefinition &native_api() {
     static const ApiDefinition api{
         .name = "native",
-        .routes = join_routes({health_routes(), node_routes(), control_routes(), why_routes(), session_routes(),
-                               failover_routes(), site_routes(), config_routes(), auth_routes(), event_routes(),
-                               document_routes(), statement_routes(), metrics_routes(), dashboard_routes()}),
+        .routes =
+            join_routes({health_routes(), node_routes(), control_routes(), why_routes(), session_routes(),
+                         failover_routes(), site_routes(), config_routes(), parameter_routes(), auth_routes(),
+                         event_routes(), document_routes(), statement_routes(), metrics_routes(), dashboard_routes()}),
         .format_error = error_response,
         .is_health_check = is_health_check_path,
         .unknown_path_hint = "GET /api/v1/openapi.json lists all paths",

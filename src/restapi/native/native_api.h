@@ -13,6 +13,7 @@ RouteTable health_routes();
 RouteTable node_routes();
 RouteTable control_routes();
 RouteTable config_routes(); // in control_routes.cpp
+RouteTable parameter_routes();
 RouteTable session_routes();
 RouteTable statement_routes();
 RouteTable failover_routes();

@@ -45,6 +45,7 @@ constexpr Name<RequestKind> kKinds[] = {
     {RequestKind::share_credentials, "share_credentials"},
     {RequestKind::take_over, "take_over"},
     {RequestKind::follow_site, "follow_site"},
+    {RequestKind::change_parameters, "change_parameters"},
 };
 
 constexpr Name<AnswerCode> kCodes[] = {

@@ -101,6 +101,10 @@ def test_every_command_works_in_both_tools(tool, guard, moving, tmp_path):
     do("reset", "client_idle_limit", "restart_command")
     assert value("restart_command") == settings["restart_command"] and value("client_idle_limit") != "800s"
 
+    do("parameters set", "work_mem=5MB")
+    assert "5MB" in do("parameters list")
+    do("parameters reset", "work_mem")
+
     do("maintenance", "on")
     do("pause", "--wait", 30)
     assert [bctl("status").record[field] for field in ("maintenance", "pool.paused")] == ["true", "true"]

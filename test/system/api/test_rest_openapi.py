@@ -115,6 +115,7 @@ def test_200(description, moving, managed):
     do("POST", "/auth/users/{name}/password", {"password": "b"}, name="anna")
     do("DELETE", "/auth/users/{name}", name="anna")
     do("PATCH", "/config", {"log_connections": True})
+    do("PATCH", "/parameters", {"work_mem": "5MB"})
     do("POST", "/nodes/{id}/weight", {"weight": 2}, id=1)
     do("POST", "/nodes/{id}/detach", id=2)
     do("POST", "/nodes/{id}/attach", id=2)
@@ -223,7 +224,8 @@ def test_404(guarded, description):
         expect(rest, 404, method, template, {"ids": [999999]})
     cancel = "POST", API + "/operations/cancel"
     expect(rest, 404, *cancel, {"operation_id": 999999})
-    assert description.giving(404) == named | in_body | sessions | {cancel}
+    expect(rest, 404, "GET", API + "/parameters?name=work_men")
+    assert description.giving(404) == named | in_body | sessions | {cancel, ("GET", API + "/parameters")}
 
 
 # --- Who asks ---
@@ -294,6 +296,7 @@ def test_409(make_balancer, cluster, description, tmp_path):
         ("POST", "/nodes/{id}/restart"): None,
         ("POST", "/failover/promote"): {"node_id": 0},
         ("POST", "/operations/cancel"): None,
+        ("PATCH", "/parameters"): {"work_mem": "5MB"},  # no superuser
         ("POST", "/control/upgrade"): None,  # no program is installed
         ("POST", "/auth/login"): {"username": "a", "password": "b"},
         ("POST", "/auth/keys"): {"name": "a", "role": "viewer"},
@@ -316,6 +319,7 @@ def test_503_and_504_when_the_supervisor_is_stuck(make_balancer, description):
     bodies = {
         API + "/nodes/{id}/weight": {"weight": 1},
         API + "/config": {"log_connections": True},
+        API + "/parameters": {"work_mem": "5MB"},
         API + "/control/pause": {"wait_seconds": 0},
         API + "/control/maintenance": {"enabled": True},
         API + "/sessions/cancel": {"ids": [1]},
