@@ -1,9 +1,11 @@
 // change_routes.cpp: Patroni's routes that change the cluster: switchover, failover, restart, reinitialize and reload.
 // A change runs at once, and the response has its outcome, or it is scheduled. Statuses and texts are Patroni's.
 #include "common/clock.h"
+#include "common/log.h"
 #include "failover/operation.h"
 #include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
+#include "restapi/core/parameter_requests.h"
 #include "restapi/http/http_message.h"
 #include "restapi/patroni/member.h"
 #include "restapi/patroni/patroni_api.h"
@@ -13,9 +15,6 @@
 namespace pgbalancer {
 
 namespace {
-
-// How long a request waits for an operation. This is long because operations always end, and a client can disconnect.
-constexpr std::chrono::hours kOperationTimeout{24};
 
 // Returns Patroni's success text, plus the supervisor's warning if the change could not be stored.
 std::string with_storage_warning(std::string_view text, const AnswerBody &answer) {
@@ -302,9 +301,22 @@ Reply post_patroni_reinitialize(ApiServer &api, ApiCall &call) {
                                          });
 }
 
+Reply outcome_of_reload(ApiCall &call, const ParameterOutcome &outcome) {
+    std::vector<std::string> warnings;
+    if (outcome.status != 200) {
+        warnings.push_back(fmt::format("PostgreSQL on node {} was not reloaded: {}", call.node, outcome.message));
+        log_at(LogLevel::warning, "Patroni's /reload: {}", warnings[0]);
+    }
+    return with_warnings(text_response(202, "reload scheduled"), warnings);
+}
+
+// Reloads pgbalancer, and then the member's PostgreSQL.
 Reply post_patroni_reload(ApiServer &api, ApiCall &call) {
-    return api.requests().send(call, request_for(RequestKind::reload),
-                               [](ApiCall &, const AnswerBody &) { return text_response(202, "reload scheduled"); });
+    return api.requests().send(call, request_for(RequestKind::reload), [&api](ApiCall &waiting, const AnswerBody &) {
+        const int node = index_of_node(api.shared(), waiting.node);
+        return node < 0 ? outcome_of_reload(waiting, {.status = 503, .message = "there is no such node"})
+                        : reload_postgresql(api, waiting, node, outcome_of_reload);
+    });
 }
 
 Reply not_implemented(ApiServer &, ApiCall &call) {

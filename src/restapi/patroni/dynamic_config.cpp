@@ -5,13 +5,12 @@
 #include "common/passwords.h"
 #include "common/text.h"
 #include "config/value_text.h"
-#include "ipc/control_channel.h"
-#include "restapi/core/api_server.h"
-#include "restapi/http/http_message.h"
 #include "restapi/patroni/patroni_api.h"
+#include "restapi/patroni/server_keys.h"
 
 #include <algorithm>
 #include <array>
+#include <fmt/format.h>
 #include <vector>
 
 namespace pgbalancer {
@@ -19,6 +18,9 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kFileVersion = 1;
+// The part of postgresql.parameters that was in force when the file was written. Once such a parameter has been reset,
+// by any route or pgbalancer, it leaves the document. Earlier releases ignore this member.
+constexpr const char *kAppliedMember = "applied_parameters";
 constexpr size_t kMaxDocumentBytes = 1 << 20;
 
 std::string path_of(const Config &config) { return config.work_dir + "/pgbalancer.patroni.json"; }
@@ -140,6 +142,48 @@ Result<std::string> flag_changes(const Json &document, const Config &config) {
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
 
+// ---- What has no effect ----
+
+constexpr std::string_view kNoQuorum =
+    "synchronous_mode: quorum gives no quorum commit, and acts as true: each commit "
+    "waits for all of the synchronous_node_count standbys that pgbalancer has chosen";
+
+bool asks_for_quorum(const Json &document) {
+    return equals_ignoring_case(document.member(kModeKey).string().value_or(""), "quorum");
+}
+
+bool has_effect(std::string_view key) {
+    constexpr std::array<std::string_view, 7> kOthers{"pause",
+                                                      kModeKey,
+                                                      kStrictKey,
+                                                      kSlotsKey,
+                                                      "standby_cluster.host",
+                                                      "standby_cluster.port",
+                                                      "standby_cluster.primary_slot_name"};
+    const auto is_key = [key](const MappedKey &mapped) { return std::ranges::count(mapped.keys, key) > 0; };
+    return std::ranges::count(kOthers, key) > 0 || std::ranges::any_of(kMappedKeys, is_key);
+}
+
+// `before` and `after` are the values of `key`, which is empty for the whole document. A warning shows no value,
+// because that may be a secret.
+// NOLINTNEXTLINE(misc-no-recursion): jansson limits the depth
+void warn_about_idle_keys(const Json &before, const Json &after, const std::string &key,
+                          std::vector<std::string> &warnings) {
+    if (!after.is_object() && !(after.is_null() && before.is_object())) {
+        if (!has_effect(key) && before.dump() != after.dump()) {
+            warnings.push_back(key + " has no effect");
+        }
+    } else if (key != kParametersKey) {
+        const Json both = Json::object().merge(before).merge(after);
+        for (const char *name : both.names()) {
+            warn_about_idle_keys(before.member(name), after.member(name), key.empty() ? name : key + "." + name,
+                                 warnings);
+        }
+    }
+}
+
+// ---- Masks ----
+
 // Whether to mask the key's value. The document has no fixed keys, so secrets and commands are recognized by suffix.
 bool is_hidden_key(std::string_view key, Viewer viewer) {
     constexpr std::array<std::string_view, 7> kSecrets{"password", "passwd",     "passphrase", "secret",
@@ -222,11 +266,25 @@ Result<Json> load_dynamic_config(const Config &config) {
     if (version.integer() != kFileVersion || !document.is_object()) {
         return make_error("{} is damaged, or was written by a newer version of pgbalancer", path);
     }
+    Json parameters = document.at(kParametersKey);
+    for (const std::string &name : parameters_not_in_force(document, config)) {
+        if (!file->member(kAppliedMember).member(name.c_str()).is_missing()) {
+            parameters.remove(name.c_str());
+        }
+    }
     return document;
 }
 
 Status save_dynamic_config(const Config &config, const Json &document) {
-    const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).dump() + "\n";
+    Json file = Json::object({{"version", kFileVersion}, {"config", document}});
+    Json applied = Json::object().merge(document.at(kParametersKey));
+    for (const std::string &name : parameters_not_in_force(document, config)) {
+        applied.remove(name.c_str());
+    }
+    if (!applied.names().empty()) {
+        file.set(kAppliedMember, applied);
+    }
+    const std::string text = file.dump() + "\n";
     if (text.size() > kMaxDocumentBytes) {
         return Error{"the document is larger than a megabyte"};
     }
@@ -239,7 +297,7 @@ void log_keys_not_in_force(const Config &config) {
         return;
     }
     const Json in_force = with_values_in_force(*stored, config, false);
-    for (const char *key : {kModeKey, kStrictKey, "synchronous_node_count", kSlotsKey}) {
+    for (const char *key : {kModeKey, kStrictKey, "synchronous_node_count", kSlotsKey, "standby_cluster.host"}) {
         const Json value = stored->at(key);
         const bool is_idle = std::string_view(key) == kStrictKey && flag_in(*stored, key) == true &&
                              flag_in(*stored, kModeKey) == true && config.synchronous_mode == SynchronousMode::off;
@@ -248,6 +306,10 @@ void log_keys_not_in_force(const Config &config) {
                    "{} = {} is stored in Patroni's /config, but is not in force; to apply it, send it again", key,
                    value.dump());
         }
+    }
+    if (const auto names = parameters_not_in_force(*stored, config); !names.empty()) {
+        log_at(LogLevel::warning, "these {} are stored in Patroni's /config, but are not in force: {}", kParametersKey,
+               fmt::join(names, ", "));
     }
 }
 
@@ -268,7 +330,7 @@ Json patched(const Json &document, const Json &patch) {
 }
 
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance) {
-    Json result = patched(document, flags_in_force(document, config));
+    Json result = patched(patched(document, flags_in_force(document, config)), server_keys_in_force(document, config));
     for (const MappedKey &mapped : kMappedKeys) {
         const auto wanted = number_in(member_of(document, mapped), mapped.parse);
         if (wanted && mapped.to_parameter(*wanted) == mapped.in_force(config)) {
@@ -296,10 +358,11 @@ Json without_masks(const Json &document, const Json &stored) { return unmasked_v
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
     const auto flags = flag_changes(document, config);
-    if (!flags) {
-        return flags.error();
+    const auto slot = site_slot_change(document, config);
+    if (!flags || !slot) {
+        return flags ? slot.error() : flags.error();
     }
-    DynamicChanges changes{.lines = *flags, .maintenance = std::nullopt};
+    DynamicChanges changes{.lines = *flags + *slot, .maintenance = std::nullopt};
     for (const MappedKey &mapped : kMappedKeys) {
         const Json value = member_of(document, mapped);
         const auto number = number_in(value, mapped.parse);
@@ -323,100 +386,24 @@ Result<DynamicChanges> changes_for(const Json &document, const Config &config, b
     return changes;
 }
 
-// ---- The routes of /config ----
-
-namespace {
-
-Json document_in_force(const ApiServer &api, const Json &document) {
-    return with_values_in_force(document, api.config(), api.shared().in_maintenance());
+std::vector<std::string> warnings_about_change(const Json &before, const Json &after) {
+    std::vector<std::string> warnings;
+    warn_about_idle_keys(before, after, "", warnings);
+    if (asks_for_quorum(after) && !asks_for_quorum(before)) {
+        warnings.emplace_back(kNoQuorum);
+    }
+    return warnings;
 }
 
-// A requested change: a patch of the document, or a replacement.
-struct Change {
-    Json json;
-    bool is_patch;
-    Viewer viewer; // decides which values the response masks
-};
-
-Result<Json> document_with(const ApiServer &api, const Change &change) {
-    const auto stored = load_dynamic_config(api.config());
-    if (!change.is_patch) {
-        return without_masks(patched(Json::object(), change.json), stored ? *stored : Json::object());
+std::vector<std::string> warnings_about_document(const Json &document, const Config &config) {
+    std::vector<std::string> warnings;
+    if (asks_for_quorum(document)) {
+        warnings.emplace_back(kNoQuorum);
     }
-    return stored ? without_masks(patched(document_in_force(api, *stored), change.json), *stored) : stored;
-}
-
-// Stores the document. Runs last, so a refused change is never stored. Rereads the file, which may have changed.
-HttpResponse store_document(const ApiServer &api, const Change &change) {
-    const auto document = document_with(api, change);
-    const Status saved = document ? save_dynamic_config(api.config(), *document) : Status(document.error());
-    if (!saved) {
-        log_at(LogLevel::error, "{}", saved.error().message);
-        return text_response(503, saved.error().message);
+    for (const std::string &name : parameters_not_in_force(document, config)) {
+        warnings.push_back(fmt::format("{}.{} is only stored, and has no effect", kParametersKey, name));
     }
-    return json_response(with_masks(document_in_force(api, *document), change.viewer));
-}
-
-Reply set_maintenance(ApiServer &api, ApiCall &call, const Change &change, std::optional<bool> on) {
-    if (!on) {
-        return store_document(api, change);
-    }
-    return api.requests().send(call, request_for(*on ? RequestKind::begin_maintenance : RequestKind::end_maintenance),
-                               [&api, change](ApiCall &, const AnswerBody &answer) {
-                                   return answer.not_stored ? text_response(503, message_of(answer))
-                                                            : store_document(api, change);
-                               });
-}
-
-// Changes the parameters first, because the supervisor may refuse them. It answers when they are in force.
-Reply apply_change(ApiServer &api, ApiCall &call, bool is_patch) {
-    const auto body = read_object(call.request, BodyNeed::required);
-    if (!body) {
-        return body.error();
-    }
-    const Change change{.json = *body, .is_patch = is_patch, .viewer = api.viewer_of(call)};
-    const auto document = document_with(api, change);
-    if (!document) {
-        return text_response(503, document.error().message);
-    }
-    const auto needed = changes_for(*document, api.config(), api.shared().in_maintenance());
-    if (!needed) {
-        return text_response(400, needed.error().message);
-    }
-    if (needed->lines.empty()) {
-        return set_maintenance(api, call, change, needed->maintenance);
-    }
-    const auto sealed = seal_text(needed->lines);
-    if (!sealed) {
-        return text_response(503, sealed.error().message);
-    }
-    return api.requests().send(
-        call, request_for(RequestKind::configure),
-        [&api, change, maintenance = needed->maintenance](ApiCall &waiting, const AnswerBody &) -> Reply {
-            return set_maintenance(api, waiting, change, maintenance);
-        },
-        sealed->get());
-}
-
-Reply get_patroni_config(ApiServer &api, ApiCall &call) {
-    const auto document = load_dynamic_config(api.config());
-    return document ? json_response(with_masks(document_in_force(api, *document), api.viewer_of(call)))
-                    : text_response(502, document.error().message);
-}
-
-Reply patch_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, true); }
-
-Reply put_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, false); }
-
-} // namespace
-
-RouteTable patroni_config_routes() {
-    using enum HttpMethod;
-    return {
-        {get, "/config", Access::viewer, get_patroni_config},
-        {patch, "/config", Access::admin, patch_patroni_config},
-        {put, "/config", Access::admin, put_patroni_config},
-    };
+    return warnings;
 }
 
 } // namespace pgbalancer

@@ -1,8 +1,8 @@
 // dynamic_config.h: Patroni's dynamic configuration, one JSON document for all members, kept for tools that use it.
 //
-// Some keys map to pgbalancer's parameters or its maintenance mode; these show the values in force, however they were
-// set. All other keys are only stored and returned. The document is a file in work_dir, which is read or written for
-// each request.
+// Some keys map to pgbalancer's parameters, its maintenance mode or the servers (server_keys.h); these show the values
+// in force, however they were set. All other keys are only stored and returned. The document is a file in work_dir,
+// which is read or written for each request.
 #pragma once
 
 #include "common/json.h"
@@ -12,13 +12,15 @@
 
 #include <optional>
 #include <string>
+#include <vector>
 
 namespace pgbalancer {
 
 // Returns the stored document. If there is none yet, returns the defaults that scripts for Patroni expect.
 Result<Json> load_dynamic_config(const Config &config);
 Status save_dynamic_config(const Config &config, const Json &document);
-// Earlier releases only stored the keys for synchronous replication and slots. An update does not apply them.
+// Earlier releases only stored the keys for synchronous replication, slots and PostgreSQL's parameters. An update does
+// not apply them.
 void log_keys_not_in_force(const Config &config);
 
 // ---- Pure ----
@@ -41,5 +43,11 @@ struct DynamicChanges {
 };
 // Returns an error if the document has an invalid value.
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance);
+
+// Returns a sentence for each changed key that has no effect, or another than in Patroni. Leaves out PostgreSQL's
+// parameters, because only the servers can tell.
+std::vector<std::string> warnings_about_change(const Json &before, const Json &after);
+// Returns a sentence for each value that seems to be in force, but is not.
+std::vector<std::string> warnings_about_document(const Json &document, const Config &config);
 
 } // namespace pgbalancer

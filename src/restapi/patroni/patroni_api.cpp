@@ -375,6 +375,21 @@ HttpResponse text_response(int status, std::string_view text) {
     return {.status = status, .content_type = "text/plain; charset=utf-8", .body = std::string(text)};
 }
 
+HttpResponse with_warnings(HttpResponse response, const std::vector<std::string> &warnings) {
+    constexpr size_t kMaxWarningBytes = 400;
+    constexpr size_t kMaxTotalBytes = 3000;
+    size_t total = 0;
+    for (size_t i = 0; i < warnings.size() && total <= kMaxTotalBytes; i++) {
+        std::string value = "299 - " + Json(shortened(warnings[i], kMaxWarningBytes)).dump();
+        total += value.size() + sizeof "Warning: \r\n";
+        if (total > kMaxTotalBytes) {
+            value = fmt::format("299 - \"{} more warnings are in the log\"", warnings.size() - i);
+        }
+        response.headers.emplace_back("Warning", std::move(value));
+    }
+    return response;
+}
+
 Result<Json, HttpResponse> read_object(const HttpRequest &request, BodyNeed need) {
     if (request.body.empty()) {
         if (need == BodyNeed::optional) {

@@ -17,8 +17,11 @@
 
 namespace pgbalancer {
 
-RouteTable patroni_config_routes(); // in dynamic_config.cpp
+RouteTable patroni_config_routes(); // in config_routes.cpp
 RouteTable patroni_change_routes(); // in change_routes.cpp
+
+// How long a request waits for an operation. This is long because operations always end, and a client can disconnect.
+inline constexpr std::chrono::hours kOperationTimeout{24};
 
 // Returns one port for each current node. The port of node 0 is included even if that node does not exist.
 std::vector<ApiPort> patroni_ports(const ApiServer &api);
@@ -27,6 +30,10 @@ std::vector<ApiPort> patroni_ports(const ApiServer &api);
 
 // Responds as text/plain, so that a member name in the text is never interpreted as markup.
 HttpResponse text_response(int status, std::string_view text);
+
+// Adds a header `Warning: 299 - "TEXT"` for each text, because tools expect Patroni's exact body. Keeps the headers
+// below the 4 kB that proxies accept.
+HttpResponse with_warnings(HttpResponse response, const std::vector<std::string> &warnings);
 
 // read_object() parses the body as a JSON object. It ignores Content-Type, because curl -d declares a form.
 enum class BodyNeed : uint8_t { required, optional };

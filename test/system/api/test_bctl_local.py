@@ -40,7 +40,7 @@ def with_logins(directory: Path) -> dict:
 
 
 def listed_commands(help_text: str) -> set[str]:
-    return set(re.findall(r"(?m)^  ([a-z]+(?: [a-z]+)?)", help_text))
+    return set(re.findall(r"(?m)^  ([a-z]+(?: [a-z-]+)?)", help_text))
 
 
 def run_as(account, program: Path, *arguments) -> Done:
@@ -85,6 +85,9 @@ def test_every_command_works_in_both_tools(tool, guard, moving, tmp_path):
     do("reconnect", 1)
     assert "use_watchdog is off" in do("watchdog transfer", code=CONFLICT)
     assert "use_watchdog is off" in do("watchdog remove", 1, code=CONFLICT)
+    assert "primary_site" in do("site status")
+    assert "already" in do("site take-over")
+    assert "is not HOST" in do("site follow", "db1:port", code=USAGE)
 
     do("nodes weight", 1, 3)
     assert float(node(1, "weight")) == 3

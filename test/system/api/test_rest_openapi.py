@@ -27,6 +27,8 @@ API = "/api/v1"
 COUNTED = {("GET", API + "/statements"), ("GET", API + "/advice")}  # test_top.py checks their status 409
 # These take several pgbalancers: test_watchdog_api.py.
 AMONG_SEVERAL = {("POST", API + "/watchdog/transfer"), ("POST", API + "/watchdog/nodes/{id}/remove")}
+# These take a second site: test_site_apis.py checks their statuses 200 and 409.
+BETWEEN_SITES = {("POST", API + "/site/take-over"), ("POST", API + "/site/follow")}
 
 
 @pytest.fixture(scope="module")
@@ -166,7 +168,7 @@ def test_200(description, moving, managed):
     do("POST", "/control/upgrade", {"check": True})
     do("POST", "/control/stop", {"mode": "fast"})
     assert managed.wait(20) == 0
-    assert description.giving(200) == done | AMONG_SEVERAL
+    assert description.giving(200) == done | AMONG_SEVERAL | BETWEEN_SITES
 
 
 # --- What is wrong with a request ---
@@ -309,14 +311,16 @@ def test_409(make_balancer, cluster, description, tmp_path):
         expect(rest, 409, method, path_of(API + template, id=int(template.endswith("attach"))), body)
     for method, template in AMONG_SEVERAL:
         expect(rest, 409, method, path_of(template))
-    assert description.giving(409) == {(method, API + template) for method, template in impossible} | AMONG_SEVERAL | COUNTED
+    elsewhere = AMONG_SEVERAL | BETWEEN_SITES | COUNTED
+    assert description.giving(409) == {(method, API + template) for method, template in impossible} | elsewhere
 
 
 def test_503_and_504_when_the_supervisor_is_stuck(make_balancer, description):
     """504 is for those whose question it has not answered, 503 for those it cannot even be asked for."""
-    balancer = make_balancer(rest_api_timeout="2s")
-    rest = CheckedClient(balancer.rest_port, description)
+    balancer = make_balancer(rest_api_timeout="2s", rest_api_auth="on", rest_api_secret_key=SECRET)
+    rest = CheckedClient(balancer.rest_port, description, headers=bearer(token()))
     bodies = {
+        API + "/site/follow": {"servers": f"127.0.0.1:{free_port()}"},
         API + "/nodes/{id}/weight": {"weight": 1},
         API + "/config": {"log_connections": True},
         API + "/parameters": {"work_mem": "5MB"},
