@@ -121,7 +121,7 @@ class Site:
 
     @property
     def bctl(self) -> Bctl:
-        return Bctl(self.balancer.directory, "-p", str(self.balancer.rest_port))
+        return Bctl(self.balancer.directory, "-f", str(self.balancer.conf_path))
 
     def shown(self) -> list[str]:
         """What pgbalancer shows of each node: its role if it is up, and otherwise its status."""
@@ -134,7 +134,10 @@ class Site:
         return [role_of(server) for server in self.nodes]
 
     def await_shown(self, *expected: str) -> None:
+        """Also waits until no operation runs."""
         self._await(self.shown, expected)
+        operations = "/api/v1/operations"
+        self._await(lambda: [one for one in self.rest.get(operations).json["operations"] if one["status"] == "running"], ())
 
     def await_roles(self, *expected: str) -> None:
         self._await(self.roles, expected)
@@ -185,6 +188,6 @@ class TwoSites:
             for number, server in enumerate(site.nodes):
                 restarted = server.data / "pg_ctl.log"
                 text = server.log_text() + (restarted.read_text() if restarted.exists() else "")
-                print(f"--- site {name}, node {number}\n{text[-1500:]}")
+                print(f"--- site {name}, node {number}\n{text[-1000:]}")
         self.link.close()
         self.cluster.stop()
