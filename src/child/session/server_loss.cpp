@@ -133,8 +133,10 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
     // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
     was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.reported_end() == ReportedEnd::no);
     // A Query is committed when the last of its statements is answered. A Citus worker commits before its coordinator.
-    const bool has_citus = session.database().facts.snapshot().functions.contains("citus_set_coordinator_host");
-    const bool completed = has_citus || server.reported_end() != ReportedEnd::no ||
+    const CatalogFacts &facts = session.database().facts;
+    const bool may_have_citus = facts.loaded() ? facts.snapshot().functions.contains("citus_set_coordinator_host")
+                                               : session.pool()->refusals().any();
+    const bool completed = may_have_citus || server.reported_end() != ReportedEnd::no ||
                            server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
     was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
                             .probing = owed.probing || (ended && !was.rolls_back),
