@@ -16,7 +16,6 @@ using namespace std::chrono_literals;
 constexpr auto kCitusTimeInOperation = 3s;
 // The server enforces this limit, because clients queue behind a statement that waits for Citus's locks.
 constexpr std::string_view kCitusTimeout = "SET LOCAL statement_timeout = '1s'; ";
-// Citus logs in to the workers as the current role. They may lack cluster_admin_user, but have the extension's owner.
 constexpr std::string_view kAsCitusOwner =
     "SELECT set_config('role', pg_get_userbyid(extowner), true) FROM pg_extension "
     "WHERE extname = 'citus' AND pg_has_role(extowner, 'member'); ";
@@ -52,7 +51,7 @@ class CoordinatorUpdate {
     // cannot end those on the coordinator while the entry is outdated. This may wait for a synchronous standby.
     void recover_transactions() {
         for (const std::string &database : with_entry_) {
-            (void)query(database, std::string(kAsCitusOwner) + "SELECT recover_prepared_transactions()");
+            (void)query_workers(database, "SELECT recover_prepared_transactions()");
         }
     }
 
@@ -68,6 +67,13 @@ class CoordinatorUpdate {
         ServerQuery asked{.node = primary_, .statement = std::move(statement), .database = database};
         op_.surroundings.query(std::span(&asked, 1), left);
         return std::move(asked.answer);
+    }
+
+    // Citus logs in to the workers as the current role. They may lack cluster_admin_user, or refuse the extension's
+    // owner.
+    Result<Rows> query_workers(const std::string &database, const std::string &statement) {
+        const Result<Rows> as_owner = query(database, std::string(kAsCitusOwner) + statement);
+        return as_owner ? as_owner : query(database, statement);
     }
 
     bool update(const std::string &database) {
@@ -107,10 +113,10 @@ class CoordinatorUpdate {
             return address.error();
         }
         std::string remark;
-        const std::string preamble = std::string(kCitusTimeout).append(kAsCitusOwner);
-        if (const auto all = query(database, preamble + set_coordinator_statement(*address)); !all) {
-            const auto own = query(database, fmt::format("{}SELECT citus_update_node({}, {}, {})", preamble, entry.id,
-                                                         sql_literal(address->host), address->port));
+        const std::string preamble(kCitusTimeout);
+        if (const auto all = query_workers(database, preamble + set_coordinator_statement(*address)); !all) {
+            const auto own = query_workers(database, fmt::format("{}SELECT citus_update_node({}, {}, {})", preamble,
+                                                                 entry.id, sql_literal(address->host), address->port));
             if (!own) {
                 return own.error();
             }

@@ -157,6 +157,17 @@ def test_the_workers_learn_the_coordinator_although_they_lack_pgbalancers_role(c
 
 
 @only_real
+def test_the_workers_learn_the_coordinator_although_the_extensions_owner_may_not_log_in(citus):
+    citus.nodes[0].query("CREATE ROLE retired NOLOGIN SUPERUSER", dbname="shop")
+    citus.nodes[0].query("UPDATE pg_extension SET extowner = 'retired'::regrole WHERE extname = 'citus'", dbname="shop")
+    citus.cluster.await_replay()
+    balancer = citus.balancer()
+    fail_over(citus, balancer)
+    assert coordinators_of(citus.workers, "shop") == {(HOST, citus.nodes[1].port)}
+    assert "tells its workers later" not in balancer.log_text()
+
+
+@only_real
 def test_the_former_coordinators_prepared_transactions_are_ended(citus):
     """Citus's own recovery is off. Its transactions are named citus_GROUP_PID_NUMBER_CONNECTION."""
     configure_all(citus.nodes, **{"citus.recover_2pc_interval": -1})
@@ -202,12 +213,20 @@ def test_an_error_after_the_commit_record_does_not_look_like_a_rollback(cluster,
         assert client.receive_to_end() == []
 
 
-def test_a_terminated_write_has_an_unknown_outcome(citus):
+@pytest.mark.parametrize("catalog", ["readable", "hidden"])
+def test_a_terminated_write_has_an_unknown_outcome(citus, catalog):
     """A worker may have committed the write, whatever becomes of the coordinator's process."""
     balancer, coordinator = citus.balancer(sr_check_period=0), citus.nodes[0]  # a plain server has no replication checks either
+    if catalog == "hidden":
+        coordinator.query("REVOKE SELECT ON pg_trigger FROM PUBLIC", dbname="shop")
     update = "UPDATE orders SET n = n + 1 WHERE id = 1"
     terminate = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query = '{update}'"
-    await_condition(lambda: balancer.query("EXPLAIN ROUTE TABLE orders", dbname="shop")[0][4] != "catalog unknown")
+
+    def has_tried_catalog():
+        is_known = balancer.query("EXPLAIN ROUTE TABLE orders", dbname="shop")[0][4] != "catalog unknown"
+        return is_known if catalog == "readable" else "pg_trigger" in balancer.log_text()
+
+    await_condition(has_tried_catalog)
     with coordinator.connect(dbname="shop") as blocker, blocker.transaction(), connected(balancer, "shop") as client:
         blocker.execute(update)
         client.send(fe.query(update))
