@@ -75,9 +75,10 @@ std::string why_not_settable(std::string_view name, const ServerValue &value) {
 
 // Extensions name their parameters as PostgreSQL does, so the rule looks at the end of a name.
 bool is_guarded_server_parameter(std::string_view name) {
-    constexpr std::string_view kEndings[] = {"command",  "program",  "library",   "libraries",   "provider",
-                                             "file",     "filename", "file_mode", "dir",         "path",
-                                             "location", "conninfo", "directory", "directories", "script"};
+    constexpr std::string_view kEndings[] = {"command",  "program",    "library",      "libraries",   "provider",
+                                             "file",     "filename",   "file_mode",    "dir",         "path",
+                                             "location", "conninfo",   "directory",    "directories", "script",
+                                             "init",     "start_proc", "abbreviations"};
     return name != "search_path" &&
            std::ranges::any_of(kEndings, [name](std::string_view ending) { return name.ends_with(ending); });
 }

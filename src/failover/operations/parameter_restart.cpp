@@ -58,7 +58,8 @@ std::string PendingValues::take_back() {
         stored[name] = value;
         names += (names.empty() ? "" : ", ") + name;
     }
-    const AnswerBody said = store_server_parameters(op_, stored, fmt::format("PostgreSQL's {} taken back", names));
+    const AnswerBody said =
+        store_server_parameters(op_, stored, fmt::format("PostgreSQL's parameters ({} taken back)", names));
     if (said.code != AnswerCode::done) {
         return fmt::format("; the change of {} could not be taken back, and may keep any server from starting: {}",
                            names, said.message);

@@ -34,8 +34,9 @@ ParameterState state_of_stored(const ParameterServer &server, const std::string 
     if (stored && setting.is_from_command_line() && setting.value != *stored) {
         return {"differs", "the server's command line overrides the value"};
     }
-    if (decision.reason == EntryDecision::Reason::held && !setting.pending) {
-        return {"held", fmt::format("a standby needs {} until the primary runs with less", setting.needed)};
+    if (decision.reason == EntryDecision::Reason::held) {
+        return {"held", fmt::format("a standby needs {} until the primary runs with less{}", setting.needed,
+                                    setting.waits_for_restart() ? "; it gets that value with a restart" : "")};
     }
     return {};
 }
@@ -184,7 +185,8 @@ class ParameterWork {
             next[name] = value;
             names.insert(name);
         }
-        const Result<std::string> remark = store(next, fmt::format("PostgreSQL's {}", fmt::join(names, ", ")));
+        const Result<std::string> remark =
+            store(next, fmt::format("PostgreSQL's parameters ({})", fmt::join(names, ", ")));
         if (!remark || good.empty()) {
             answer(remark ? AnswerCode::done : AnswerCode::unavailable, remark ? "" : remark.error().message);
             return ParameterRound::unfinished;
@@ -226,7 +228,8 @@ class ParameterWork {
             }
         }
         const bool may_store = !op_.reporter.must_stop() && op_.leads();
-        return may_store && store(left, "a reset has reached every server") ? result : ParameterRound::failed;
+        return may_store && store(left, "PostgreSQL's parameters (reset on every server)") ? result
+                                                                                           : ParameterRound::failed;
     }
 
     ParameterRound report_gap(const ParameterServer &server, const std::string &name) const {

@@ -13,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The period starts short after an event, and doubles while work is left.
+// While work is left, the period between rounds is a quarter of the time since the last event, within these limits.
 constexpr std::chrono::nanoseconds kShortestParameterPeriod = std::chrono::milliseconds(500);
 constexpr std::chrono::nanoseconds kLongestParameterPeriod = std::chrono::seconds(30);
 constexpr size_t kMaxParameterRequests = 32;
@@ -65,11 +65,15 @@ bool ParameterKeeper::is_round_due() {
     if (parts_.config.server_parameters.empty() || parts_.shared.lets_servers_sleep()) {
         return false;
     }
+    const auto now = monotonic_now();
     if (std::exchange(seen_event_, parts_.shared.last_event()) != seen_event_ ||
         known_ != parts_.config.server_parameters) {
-        period_ = kShortestParameterPeriod;
+        news_at_ = now;
     }
-    return monotonic_now() - ended_ >= period_ && why_no_change().empty();
+    const auto period = last_ == ParameterRound::settled && news_at_ < began_
+                            ? kLongestParameterPeriod
+                            : std::clamp((now - news_at_) / 4, kShortestParameterPeriod, kLongestParameterPeriod);
+    return now - began_ >= period && why_no_change().empty();
 }
 
 void ParameterKeeper::check(bool is_stopping) {
@@ -117,12 +121,13 @@ void ParameterKeeper::start(Job job) {
                                                                 .body = body,
                                                                 .leftover_files = {},
                                                                 .watch = &parts_.watch});
-    known_ = job.changes() ? parts_.config.server_parameters : known_;
+    if (job.changes()) {
+        known_ = parts_.config.server_parameters;
+        began_ = monotonic_now();
+    }
     if (!pid) {
         log_at(LogLevel::warning, "could not ask the servers for their parameters: {}", pid.error().message);
         refuse(job, AnswerCode::unavailable, pid.error().message);
-        ended_ = monotonic_now();
-        period_ = kLongestParameterPeriod;
         return;
     }
     pid_ = *pid;
@@ -164,11 +169,6 @@ bool ParameterKeeper::reap(pid_t pid, int wait_status) {
     refuse(running_, AnswerCode::unavailable, "the request was interrupted; check whether it took effect");
     if (running_.changes()) {
         last_ = WIFEXITED(wait_status) ? static_cast<ParameterRound>(WEXITSTATUS(wait_status)) : ParameterRound::failed;
-        ended_ = monotonic_now();
-        period_ = last_ == ParameterRound::settled
-                      ? kLongestParameterPeriod
-                      : std::clamp(running_.task.request ? kShortestParameterPeriod : 2 * period_,
-                                   kShortestParameterPeriod, kLongestParameterPeriod);
     }
     return true;
 }

@@ -68,8 +68,8 @@ class ParameterKeeper final : private ChildLink::Owner, private Requester {
     std::string known_;       // server_parameters as the last task that may change servers knew it
 
     std::optional<ParameterRound> last_;
-    std::chrono::nanoseconds ended_{0};  // when that task ended
-    std::chrono::nanoseconds period_{0}; // from then until the next round
+    std::chrono::nanoseconds began_{0};   // when that task began
+    std::chrono::nanoseconds news_at_{0}; // when seen_event_ or the stored values last changed
     uint64_t seen_event_ = 0;
 };
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from support.bctl import Bctl
-from support.moving_cluster import end, installed, pid_in, restarting, status_of
+from support.moving_cluster import await_writes, end, installed, pid_in, restarting, status_of
 from support.rest_client import RestClient
 from support.waiting import await_condition
 
@@ -162,9 +162,40 @@ def test_restarts_raise_and_lower_a_limit_in_the_right_order(moving, guard, sett
     standbys = [node for node in range(3) if node != primary]
     bctl(balancer, "parameters", "reset", "max_connections")
     assert states(balancer, "max_connections") == ["pending_restart" if node == primary else "held" for node in range(3)]
-    bctl(balancer, "nodes", "restart", "0")  # a held standby can start
     assert restarted() == [primary, *standbys] and shown(moving, "max_connections") == original
     assert sorted(moving.roles()) == ["primary", "standby", "standby"] and moving.roles()[primary] == "primary"
+
+
+@pytest.mark.long
+def test_a_failover_in_the_middle_of_lowering_a_limit_is_completed(moving, guard, settings, bctl):
+    balancer = guard(**settings | {"failover_confirm_time": "200ms", "backend_tags1": "nofailover", "shutdown_grace": "0"})
+    bctl(balancer, "parameters", "set", "max_connections=150")
+    bctl(balancer, "nodes", "restart", "0")
+    await_condition(lambda: states(balancer, "max_connections") == ["ok", "pending_restart", "pending_restart"], 30)
+    bctl(balancer, "nodes", "restart", "1")
+    end(moving.nodes[0])
+    await_condition(lambda: states(balancer, "max_connections") == ["unknown", "held", "pending_restart"], 30)
+    bctl(balancer, "nodes", "recover", "0")
+    bctl(balancer, "nodes", "restart", "--all", "--if-pending")
+    assert shown(moving, "max_connections") == ["150"] * 3
+    await_writes(balancer)
+    moving.await_same_rows("written")
+
+
+@pytest.mark.long
+def test_a_standby_cluster_lowers_a_limit_after_the_other_site(sites, bctl):
+    sites.start()
+    first, second = sites.a.balancer, sites.b.balancer
+    bctl(second, "parameters", "set", "max_connections=150", "work_mem=7MB")
+    assert states(second, "max_connections") == ["held"] * 2
+    assert shown(sites.a, "work_mem") + shown(sites.b, "work_mem") == ["4MB", "4MB", "7MB", "7MB"]
+    bctl(second, "nodes", "restart", "0")
+
+    bctl(first, "parameters", "set", "max_connections=150")
+    bctl(first, "nodes", "restart", "--all", "--if-pending")
+    await_condition(lambda: states(second, "max_connections") == ["pending_restart"] * 2, 40)
+    bctl(second, "nodes", "restart", "--all", "--if-pending")
+    assert shown(sites.b, "max_connections") == ["150"] * 2 and sorted(sites.b.shown()) == ["standby", "standby_leader"]
 
 
 def test_a_reset_before_the_restart_clears_pending_restart(moving, guard, bctl):
@@ -178,7 +209,7 @@ def test_a_reset_before_the_restart_clears_pending_restart(moving, guard, bctl):
 
 @pytest.mark.parametrize(
     "change, is_stopped",
-    [("shared_preload_libraries=absent", False), ("shared_buffers=7TB", False), ("shared_buffers=7TB", True)],
+    [("shared_preload_libraries=absent", False), pytest.param("shared_buffers=7TB", False, marks=pytest.mark.long), ("shared_buffers=7TB", True)],
     ids=["library", "memory", "failed_start"],
 )
 def test_a_value_that_keeps_a_standby_from_starting_is_taken_back(moving, guard, settings, bctl, change, is_stopped):
