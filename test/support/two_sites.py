@@ -96,7 +96,7 @@ class Site:
 
     def start(self, members: int = 1, **settings: Any) -> PgBalancer:
         """Starts the site's pgbalancers, which may change its servers. Returns the first when all nodes have been checked."""
-        defaults = ADMIN | {"failover_confirm_time": "200ms", "replication_user": "postgres", "use_slots": "on"}
+        defaults = ADMIN | {"failover_confirm_time": "200ms", "replication_user": "replicator", "use_slots": "on"}
         defaults |= {name: installed(name) for name in ("recovery_command", "demote_command", "restart_command")}
         defaults |= {f"backend_data_directory{number}": str(server.data) for number, server in enumerate(self.nodes)}
         settings = defaults | {"backends": [(server.host, server.port) for server in self.nodes]} | settings
@@ -161,7 +161,7 @@ class TwoSites:
         self.link = Link()
         self.a = Site(session, self.cluster, self.cluster.nodes[:2], self.link)
         self.b = Site(session, self.cluster, self.cluster.nodes[2:], self.link)
-        self.cluster.primary.query("CREATE TABLE written (n int); GRANT ALL ON written TO app")
+        self.cluster.primary.query("CREATE TABLE written (n int); GRANT ALL ON written TO app; CREATE USER replicator REPLICATION")
         self._point(self.b.nodes[0], self.a.link_ports[0], "second_site")
         self._point(self.b.nodes[1], self.b.nodes[0].port, "server1")
         self.cluster.await_replay(RECEIVER_RESTART_SECONDS)

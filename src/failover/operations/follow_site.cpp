@@ -41,7 +41,7 @@ class SiteFollowing {
         const Result<int> leader = is_planned ? demote(own_.front().node) : set_up_leader();
         if (!leader) {
             const char *advice = is_stored_ ? "; this site takes no writes: repeat the command" : "";
-            return op_.reporter.fail(leader.error().message + advice + remarks_);
+            return op_.reporter.fail(leader.error().message + advice + remarks_ + saved_wal_);
         }
         op_.reporter.promoted(*leader);
         if (source_ && !await_streaming(op_, *leader, kSiteCatchUpTime)) {
@@ -50,7 +50,7 @@ class SiteFollowing {
         set_up_followers(*leader);
         return op_.reporter.succeed(fmt::format("{} is the standby leader{}{}", op_.name(*leader),
                                                 is_planned ? "; now run \"bctl site take-over\" at the other site" : "",
-                                                remarks_));
+                                                remarks_ + saved_wal_));
     }
 
   private:
@@ -210,7 +210,7 @@ class SiteFollowing {
             if (can_follow(server)) {
                 done = point_at_other_site(op_, server.node);
             } else if (may_recover(server)) {
-                done = recover_node(op_, server.node, -1, rank(server) == Rank::diverged, remarks_);
+                done = recover_node(op_, server.node, -1, rank(server) == Rank::diverged, saved_wal_);
             } else {
                 continue;
             }
@@ -240,7 +240,7 @@ class SiteFollowing {
                 continue;
             }
             const bool has_diverged = rank(server) == Rank::diverged;
-            const Status made = may_recover(server) ? recover_node(op_, server.node, leader, has_diverged, remarks_)
+            const Status made = may_recover(server) ? recover_node(op_, server.node, leader, has_diverged, saved_wal_)
                                                     : Error{server.answers ? "it needs recovery" : "it is down"};
             note(made ? "" : fmt::format("{} does not follow: {}", op_.name(server.node), made.error().message));
         }
@@ -252,6 +252,7 @@ class SiteFollowing {
     std::optional<ServerHistory> source_; // the other site's primary
     bool is_stored_ = false;              // standby_cluster has its new value
     std::string remarks_;                 // for the outcome, each preceded by "; "
+    std::string saved_wal_;               // likewise; these come last, because a long outcome is cut off
 };
 
 } // namespace

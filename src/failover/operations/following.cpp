@@ -417,7 +417,10 @@ std::string follow(RunningOperation &op, std::span<const int> nodes, int new_pri
         if (follower.restore.hangs()) {
             note_problem(follower.restore.cause());
         } else if (!follower.catching_up) {
-            note_problem(fmt::format("{} is not streaming from the new primary", op.name(follower.node)));
+            note_problem(fmt::format("{} is not streaming from the {}", op.name(follower.node),
+                                     is_standby_cluster(op.config) && op.operation.kind != OperationKind::takeover
+                                         ? "standby leader"
+                                         : "new primary"));
         }
     }
     if (cascading == Cascading::kept && !unchanged.empty() && lacks_standbys(op, new_primary)) {

@@ -92,7 +92,8 @@ class NodeSlots {
     }
 
   private:
-    const SlotServer &primary() const { return servers_.front(); }
+    const SlotServer &primary() const { return servers_.front(); } // or the standby leader
+    bool follows(const SlotServer &server) const { return &server != &primary(); }
 
     // Finds the primary and its standbys. Returns false without the primary.
     bool ask_servers() {
@@ -142,11 +143,11 @@ class NodeSlots {
 
     // Returns 0 if the server's slot must stay where it is.
     uint64_t needed_by(const SlotServer &server) const {
-        if (server.standby) {
+        if (follows(server)) {
             return server.received_lsn;
         }
         const auto lacks_checkpoint = [&](const SlotServer &other) {
-            return other.received_lsn != 0 && other.received_lsn <= server.checkpoint_lsn;
+            return follows(other) && other.received_lsn != 0 && other.received_lsn <= server.checkpoint_lsn;
         };
         return std::ranges::any_of(servers_, lacks_checkpoint) ? 0 : server.redo_lsn;
     }
@@ -164,7 +165,7 @@ class NodeSlots {
             return;
         }
         // Advancing a slot does not release its rows. A former primary's slots would hold back VACUUM for ever.
-        if (slot.lost || (slot.lsn == 0) != (lsn == 0) || (slot.keeps_rows && (server.standby || lsn > slot.lsn))) {
+        if (slot.lost || (slot.lsn == 0) != (lsn == 0) || (slot.keeps_rows && (follows(server) || lsn > slot.lsn))) {
             if (drop(server, name)) {
                 create(server, name, lsn != 0);
             }
@@ -180,7 +181,7 @@ class NodeSlots {
 
     // Sets primary_slot_name. A slot that the operator has chosen stays. A base backup copies another node's slot name.
     void assign(const SlotServer &server) {
-        if (&server == &primary() && server.standby) {
+        if (!follows(server) && server.standby) {
             return; // see keep_site_slot()
         }
         const std::string own = node_slot_name(op_.backend(server.node));

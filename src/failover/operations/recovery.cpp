@@ -96,6 +96,8 @@ class Recovery {
     }
 
   private:
+    const char *source_role() const { return is_standby_cluster(op_.config) ? "standby leader" : "primary"; }
+
     Result<BackendConfig> prepare_primary() {
         const std::string &command = op_.config.recovery_command;
         const auto address = op_.address_for(node_, primary_);
@@ -218,7 +220,7 @@ class Recovery {
     }
 
     Status await_stream() {
-        op_.reporter.progress(99, fmt::format("waiting for {} to stream from the primary", op_.name(node_)));
+        op_.reporter.progress(99, fmt::format("waiting for {} to stream from the {}", op_.name(node_), source_role()));
         generate_wal(); // after a base backup, an idle primary sends no WAL for many seconds
         bool settled = false;
         const auto receives = [&] {
@@ -226,7 +228,7 @@ class Recovery {
             return (settled && receives_from(op_, node_, primary_)) || op_.reporter.must_stop();
         };
         if (!op_.await(receives, kRecoveredStreamTime, kRecoveryPoll)) {
-            return make_error("{} is not streaming from the primary; see that node's log", op_.name(node_));
+            return make_error("{} is not streaming from the {}; see that node's log", op_.name(node_), source_role());
         }
         return op_.reporter.must_stop() ? Status(Error{kStoppedEarly}) : Ok{};
     }

@@ -173,7 +173,8 @@ class Takeover {
 
     // The slot begins at the leader's last restartpoint, from which the other site streams or is rewound.
     std::string keep_wal_for_other_site() {
-        const bool has_limit = last_answers(op_.shared, node_)["slot_limit"] != "-1";
+        const auto limit = op_.query_row(node_, "SELECT pg_catalog.current_setting('max_slot_wal_keep_size')");
+        const bool has_limit = limit && limit->front() != "-1";
         return keeps_node_slots(op_.config) && has_limit &&
                        !provide_slot(op_, node_, node_, std::string(kSiteSlotName), HoldWal::now).empty()
                    ? fmt::format("; the slot {} keeps WAL for the other site", kSiteSlotName)

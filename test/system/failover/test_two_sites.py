@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from support.moving_cluster import await_outcome, end, slots
+from support.moving_cluster import await_outcome, end, installed, slots
 from support.paths import postgres_program
 from support.synchronous_mode import await_holder
 from support.waiting import await_condition
@@ -143,6 +143,47 @@ def test_a_follower_is_recovered_from_the_leader_and_the_leader_from_the_other_s
     assert all(str(port) in b.nodes[0].scalar("SHOW primary_conninfo") for port in a.link_ports)
     a.nodes[0].query("INSERT INTO written VALUES (1)")
     assert sites.cluster.await_same_rows("written") == 1
+
+
+def test_the_leader_keeps_wal_for_a_follower_that_is_down(sites):
+    leader, follower = sites.b.nodes
+    sites.b.start(standby_cluster=sites.a.address)
+    kept = "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'pgbalancer_node_1' AND xmin IS NOT NULL"
+    await_condition(lambda: leader.query(kept), 30, "the follower uses its slot")
+    end(follower)
+    sites.b.await_shown("standby_leader", "down")
+    before = leader.query(kept)
+    for _ in range(2):  # so one whole round has run
+        leader.query("SELECT pg_drop_replication_slot('pgbalancer_node_0')")
+        await_condition(lambda: "pgbalancer_node_0" in slots(leader), 30, "a round has created the slot again")
+    assert leader.query(kept) == before != []
+
+
+def test_a_primary_that_refuses_pgbalancers_login_prevents_a_takeover(sites):
+    sites.b.start(standby_cluster=sites.a.address, replication_user="app")
+    sites.b.await_shown("standby_leader", "standby")
+    assert re.search(r"may be the other site's primary: .*\(SQLSTATE 42501\)", refused(sites.b, "site", "take-over"))
+    assert sites.b.roles()[0] != "primary"
+
+
+def test_an_interrupted_swap_can_be_repeated_after_a_restart(sites, tmp_path):
+    a, b = sites.a, sites.b
+    (obstacle := tmp_path / "obstacle").touch()
+    a.start(demote_command=f"test ! -e {obstacle} && {installed('demote_command')}")
+    b.start(standby_cluster=a.address)
+    a.await_shown("primary", "standby")
+    a.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
+    assert "repeat the command" in refused(a, "site", "follow", b.address)
+    obstacle.unlink()
+    a.balancer.kill()
+    a.balancer.launch()
+    await_condition(lambda: a.shown()[:1] == ["quarantined"], 30, "the primary is not used")
+    a.await_shown("quarantined", "standby")
+
+    run(a, "site", "follow", b.address)
+    assert "no WAL is missing;" in run(b, "site", "take-over")
+    b.balancer.query("INSERT INTO written VALUES (2)", dbname="postgres")
+    assert sites.cluster.await_same_rows("written") == 2
 
 
 @pytest.mark.parametrize(
