@@ -200,6 +200,7 @@ class Pools {
     }
     // Reads the catalog on this connection, or lets it rest if another one is reading.
     void await_snapshot(ServerConnection &server, OwnReceiver receiver);
+    void ask_lagging_leader(Pool &pool);
     bool read_catalog_if_due(Pool &pool); // returns true if an idle connection has begun a query
 
     // Called between two turns of the loop. Frees the connections that were closed.

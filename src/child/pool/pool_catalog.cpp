@@ -281,7 +281,23 @@ void Pools::watch_catalogs(int64_t now_ms) {
         pool->refusals_.tick(now_ms);
         if (pool->has_sessions() || known.is_used()) {
             read_catalog_if_due(*pool);
+            ask_lagging_leader(*pool);
         }
+    }
+}
+
+// No session uses a standby leader that exceeds standby_cluster_max_lag. But reads go to the other nodes only after the
+// pool's own queries, which follow when a connection to the leader becomes free.
+void Pools::ask_lagging_leader(Pool &pool) {
+    const Topology &nodes = worker_.topology();
+    if (!nodes.has_primary() || !nodes[primary_].exceeds_site_lag || !nodes.any_standby() || is_held(primary_) ||
+        !pool.routes_reads() || !(pool.wants_defaults() || pool.database_state().wants_read())) {
+        return;
+    }
+    if (Subpool &leader = pool.subpool(primary_); !leader.idle.empty()) {
+        give_back(leader.take_last_idle());
+    } else if (leader.open == 0 && could_open(leader)) {
+        open_spare(leader, pool.limits());
     }
 }
 

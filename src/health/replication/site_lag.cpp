@@ -19,6 +19,8 @@ void SiteLag::take_site(uint64_t lsn, uint32_t timeline, int64_t time_us) {
     }
     if (timeline != timeline_) {
         history_.clear();
+        former_lsn_ = lsn_;
+        former_us_ = time_us_;
     }
     history_.add(lsn, time_us);
     lsn_ = lsn;
@@ -59,7 +61,8 @@ uint64_t SiteLag::comparable_lsn(const Node &node) const {
 }
 
 void SiteLag::compare(Node &node) const {
-    if (const int64_t time_us = history_.time_of(comparable_lsn(node)); time_us != 0) {
+    const int64_t former_us = node.replayed_lsn >= former_lsn_ ? former_us_ : 0;
+    if (const int64_t time_us = std::max(history_.time_of(comparable_lsn(node)), former_us); time_us != 0) {
         node.fresh_until_us = std::max(node.fresh_until_us, {time_us});
     }
 }

@@ -45,6 +45,8 @@ class SiteLag {
     uint64_t lsn_ = 0;
     uint32_t timeline_ = 0;
     int64_t time_us_ = 0;
+    uint64_t former_lsn_ = 0; // the last sample before the timeline changed
+    int64_t former_us_ = 0;
 };
 
 } // namespace pgbalancer

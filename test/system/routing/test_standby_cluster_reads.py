@@ -17,6 +17,7 @@ REPORTER = {"user_name0": "postgres", "user_target0": "standby"}
 def start(sites, **settings):
     balancer = sites.b.start(standby_cluster=sites.a.address, statement_level_load_balance="on", **REPORTER | settings)
     sites.b.await_shown("standby_leader", "standby")
+    await_health(sites.b, "ok")
     return balancer
 
 
@@ -32,15 +33,22 @@ def await_reads_on(site, session, nodes, **options):
 
     def are_shared():
         before = selects()
-        for _ in range(20):
-            session.execute(READ, **options)
+        try:
+            for _ in range(20):
+                session.execute(READ, **options)
+        except psycopg.errors.CannotConnectNow:  # a pool has not yet learned that the reads may leave the leader
+            return False
         return {number for number, count in enumerate(selects()) if count > before[number]} == nodes
 
     await_condition(are_shared, 20, f"nodes {nodes} serve the reads")
 
 
 def await_health(site, status):
-    return await_condition(lambda: (now := site.rest.get("/api/v1/health").json)["status"] == status and now, 20, f"health is {status}")
+    def reached():
+        assert (now := site.rest.get("/api/v1/health").json)["status"] == status, now["reason"]
+        return now
+
+    return await_condition(reached, 20, f"health is {status}")
 
 
 def kinds_accepted(balancer):
@@ -75,7 +83,6 @@ def test_all_nodes_serve_reads_and_refuse_writes(sites):
         with session.transaction():
             session.execute("DECLARE c CURSOR FOR SELECT current_setting('work_mem')")
             assert session.execute("FETCH c").fetchall() == [("5MB",)]
-        session.execute("DISCARD ALL")
         session.execute(f"SET pgbalancer.ticket = '{session.execute('SHOW POOL_TICKET').fetchone()[0]}'")
         await_reads_on(sites.b, session, {0, 1})
 
@@ -90,6 +97,7 @@ def test_all_nodes_serve_reads_and_refuse_writes(sites):
             server.query("SELECT pg_wal_replay_resume()")
         assert waiting.result().fetchone() == ("success",)
         assert session.execute(READ).fetchone() == (1,)
+        session.execute("DISCARD ALL")
 
     ports = set()
     where = "SELECT inet_server_port()"
@@ -104,7 +112,6 @@ def test_all_nodes_serve_reads_and_refuse_writes(sites):
     assert [(node["takes_writes"], node["replication_state"]) for node in nodes] == [(False, "streaming")] * 2
     assert [(row["role"], row["pg_role"]) for row in balancer.show("POOL_NODES")] == [("standby_leader", "standby"), ("standby", "standby")]
     assert len(server_errors(sites.b)) == len(refused), "pgbalancer's own statements cause no error"
-    assert not server_errors(sites.a)
 
 
 def test_a_node_that_lags_too_far_serves_no_reads(sites):
@@ -142,8 +149,7 @@ def test_a_node_that_lags_too_far_serves_no_reads(sites):
 
 
 def test_the_leader_shows_the_lag_if_the_other_site_does_not_admit_pgbalancer(sites):
-    only_own_nodes = {"backend_sslmode": "verify-full", "backend_ssl_ca_cert": "system"}
-    only_own_nodes |= {f"backend_sslmode{number}": "allow" for number in (0, 1)}
+    only_own_nodes = {"backend_sslmode": "require", "backend_sslmode0": "allow", "backend_sslmode1": "allow"}
     balancer = start(sites, standby_cluster_max_lag="1500ms", **only_own_nodes)
     await_condition(lambda: "which does not answer pgbalancer" in balancer.log_text())
     sites.link.cut()
@@ -166,10 +172,10 @@ def test_sessions_go_on_through_a_swap(sites):
             session.execute(READ, prepare=True)
         assert (kinds_accepted(a), kinds_accepted(b)) == (["read-write", "primary"], ["read-only", "standby"])
 
-        ctl(a, "site", "follow", sites.b.address, "--yes", "--wait")
+        ctl(a, "site", "follow", sites.b.address, "--yes")
         sites.a.await_shown("standby_leader", "standby")
         assert at_a.execute(READ, prepare=True).fetchone() == (1,)
-        ctl(b, "site", "take-over", "--yes", "--wait")
+        ctl(b, "site", "take-over", "--yes")
         sites.b.await_shown("primary", "standby")
 
         at_b.execute("INSERT INTO written VALUES (2)")

@@ -32,6 +32,7 @@ TEST(the_lag_follows_from_the_positions_of_both_sites) {
         {"a cut link after a restart", {}, 500, 40, 40, -1, false},
         {"nothing is known", {}, 500, -1, -1, -1, true},
         {"ahead on the former timeline", {{500, 1, 20}, {450, 2, 100}}, 500, 80, 80, -1, true},
+        {"not yet on the new timeline", {{500, 0, 97}, {600, 2, 100}}, 500, -1, 3, 100, false},
         {"ahead of a site without a primary", {{450, 0, 100}}, 500, -1, 0, 0, false},
         {"a partly flushed record", {{8192, 1, 100}}, 8000, 900, 0, 0, false, 8192},
     };
