@@ -571,7 +571,10 @@ Status InitCommand::choose_logins_without_roles() {
         return Ok{};
     }
     own_ = roles;
-    options_.print_sql = true;
+    options_.print_sql = cluster_.members.front().login_is_superuser = true; // a superuser runs the SQL
+    if (cluster_.passwords == ClientPasswords::in_pool_passwd) {
+        cluster_.passwords = ClientPasswords::from_servers;
+    }
     // The other site's pgbalancer has its own passwords, which the SQL must not change.
     own_.user = existing_.sets("health_check_password") ? own_.user : free_role_name(cluster_.primary, own_.user);
     return load_draft();

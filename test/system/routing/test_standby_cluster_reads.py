@@ -15,7 +15,9 @@ REPORTER = {"user_name0": "postgres", "user_target0": "standby"}
 
 
 def start(sites, **settings):
-    balancer = sites.b.start(standby_cluster=sites.a.address, statement_level_load_balance="on", **REPORTER | settings)
+    # With slots, each WAL receiver would restart once more after the start.
+    settings |= REPORTER | {"use_slots": "off", "statement_level_load_balance": "on"}
+    balancer = sites.b.start(standby_cluster=sites.a.address, **settings)
     sites.b.await_shown("standby_leader", "standby")
     await_health(sites.b, "ok")
     return balancer
@@ -112,6 +114,7 @@ def test_all_nodes_serve_reads_and_refuse_writes(sites):
     assert [(node["takes_writes"], node["replication_state"]) for node in nodes] == [(False, "streaming")] * 2
     assert [(row["role"], row["pg_role"]) for row in balancer.show("POOL_NODES")] == [("standby_leader", "standby"), ("standby", "standby")]
     assert len(server_errors(sites.b)) == len(refused), "pgbalancer's own statements cause no error"
+    assert not server_errors(sites.a)
 
 
 def test_a_node_that_lags_too_far_serves_no_reads(sites):
