@@ -27,7 +27,7 @@ from support.waiting import PATIENCE, await_condition
 pytestmark = pytest.mark.pooler_only
 
 GUIDES = """../README INSTALLATION QUICK_START IMPORTING RECIPES POOLING ROUTING MIGRATIONS MONITORING ADVICE CHECKLIST RUNBOOK
-    DATA_LOSS PATRONI WATCHDOG KUBERNETES DEPLOYMENT""".split()
+    DATA_LOSS PATRONI WATCHDOG KUBERNETES DEPLOYMENT SECOND_SITE""".split()
 PAGES = [code_blocks((ROOT / "doc" / f"{name}.md").read_text()) for name in GUIDES]
 BLOCKS = {heading: blocks for page in PAGES for heading, blocks in page.items()}
 # Heading: the number of its blocks, and the reason.
@@ -48,7 +48,7 @@ INIT = BLOCKS["The first query"][2]
 CONF = "/etc/pgbalancer/pgbalancer.conf"
 LOGGED_IN = "HOME=$HOME/logged_in"  # keeps a saved login away from the pages' commands, which need none
 ADDRESSES = {"pool": "192.0.2.10", "db1": "192.0.2.11", "db2": "192.0.2.12", "db3": "192.0.2.13"}
-ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15", "laptop": "192.0.2.16"}
+ADDRESSES |= {"pool2": "192.0.2.14", "pool3": "192.0.2.15", "laptop": "192.0.2.16", "db4": "192.0.2.17"}
 PASSWORDS = {"postgres": "top secret", "app": "app-secret", "replicator": "copy"}
 NAMES = {
     " 15 main": f" {postgres_major()} main",
@@ -576,6 +576,77 @@ class TestWithPatroni:
             pool.run("curl -f -d @- http://db1:8008/switchover", json.dumps({"leader": "db1", "candidate": "db2"}))
             pool.await_nodes(db1="standby", db2="primary")
             session.execute("CREATE TEMP TABLE t ()")
+
+
+def set_up_ssh(pool: Machine, servers: dict[str, Machine]) -> None:
+    make_key, authorize, _, first_login, check = BLOCKS["Set up ssh for recovery"]
+    key = pool.run(make_key).strip()
+    for server in servers.values():
+        server.run(authorize.replace("PUBLIC_KEY", key))
+    pool.run(first_login.replace("db1.example.com db2.example.com", " ".join(f"{name}.example.com" for name in servers)))
+    pool.run(check)
+
+
+def at_terminal(machine: Machine, command: str) -> str:
+    """Answers yes to the command's question."""
+    return machine.run(f"script -qec '{command.strip()}' /dev/null", "y\n")
+
+
+@pytest.mark.long
+class TestSecondSite:
+    @pytest.fixture
+    def machines(self, site, session_directory):
+        """In a network of its own, because the servers of the other tests have the same addresses."""
+        with contextlib.ExitStack() as stack:
+            own = stack.enter_context(contextlib.closing(Site(session_directory)))
+            machines = {name: stack.enter_context(own.machine(name)) for name in ("db1", "db2", "db3", "db4")}
+            start_primary(machines["db1"])
+            yield machines | {name: stack.enter_context(installed(own, machines["db1"], name)) for name in ("pool", "pool2")}
+
+    @pytest.fixture
+    def pool(self, machines):
+        return machines["pool"]
+
+    @follows("Set up the second site", "Watch the second site", "Swap the sites", "Take over after a disaster", "Bring the lost site back")
+    def test_the_guide_leads_through_a_swap_and_a_disaster(self, machines, steps):
+        a, b, copy = machines["pool"], machines["pool2"], next(steps)
+        for name, source in ("db2", "db1"), ("db3", "db1"), ("db4", "db3"):
+            if name == "db3":
+                a.run(INIT)
+                set_up_ssh(a, {name: machines[name] for name in ("db1", "db2")})
+            install_postgres(machines[name])
+            machines[name].run(START_POSTGRES)
+            machines[name].run(translated(copy, {"=db3": f"={name}", "=db1": f"={source}"}), user="replicator")
+        b.run(next(steps))
+        set_up_ssh(b, {name: machines[name] for name in ("db3", "db4")})
+        b.await_nodes(db3="standby_leader", db4="standby")
+        assert "db1.example.com:5432" in at_terminal(b, next(steps))
+
+        a.ask("INSERT INTO written VALUES (1)")
+        follow, take_over = next(steps), next(steps)
+        at_terminal(a, follow)
+        assert "no WAL is missing" in at_terminal(b, take_over)
+        b.ask("INSERT INTO written VALUES (2)")
+        at_terminal(b, translated(follow, {"db3": "db1", "db4": "db2"}))
+        at_terminal(a, take_over)
+        b.run("bctl parameters set wal_receiver_timeout=5s")
+        a.ask("INSERT INTO written VALUES (3)")
+        await_condition(lambda: b.ask("SELECT sum(n) FROM written") == 6, 30)
+
+        site_a = [machines[name].network for name in ("pool", "db1", "db2")]
+        for network in site_a:
+            network.ip(*(f"route add blackhole {ADDRESSES[name]}" for name in ("pool2", "db3", "db4")))
+        a.ask("INSERT INTO written VALUES (100)")
+        await_condition(lambda: "state\tsilent" in b.attempt("bctl site").stdout, 30)
+        await_condition(lambda: b.ask("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'", "db3") == 0, 30)
+        at_terminal(b, "bctl site")
+        at_terminal(b, next(steps))
+        b.ask("INSERT INTO written VALUES (4)")
+        for network in site_a:
+            network.ip(*(f"route del blackhole {ADDRESSES[name]}" for name in ("pool2", "db3", "db4")))
+        assert "saved" in at_terminal(a, next(steps))
+        a.await_nodes(db1="standby_leader", db2="standby")
+        await_condition(lambda: a.ask("SELECT sum(n) FROM written") == 10, 30)
 
 
 @follows("PostgreSQL runs on the same machine")
