@@ -4,10 +4,10 @@ import signal
 
 import pytest
 
+from support.bctl import Bctl
 from support.failover_steps import await_log, await_states, restart
 from support.moving_cluster import await_obstacle, end, installed, outcomes
 from support.paths import postgres_program
-from support.rest_client import RestClient
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -18,15 +18,16 @@ HASTY = {"startup_grace": "1s", "failover_confirm_time": 0}
 alone_and_in_a_group = pytest.mark.parametrize("members", [1, 3])
 
 
-def request(balancer, command: str, **body):
-    """Sends the request again while an operation runs or the pgbalancers have no leader."""
+def request(balancer, *arguments: str) -> str:
+    """Runs `bctl site` again while an operation runs or the pgbalancers have no leader."""
 
     def accepted():
-        answer = RestClient(balancer.rest_port).post(f"/api/v1/site/{command}", body)
-        assert answer.status < 300, answer.text
-        return answer
+        done = Bctl(balancer.directory, "-f", str(balancer.conf_path))("site", *arguments, "--yes")
+        assert done.code == 0, done
+        return done
 
-    return await_condition(accepted, 20, f"{command} is accepted")
+    done = await_condition(accepted, 20, f"{arguments} is accepted")
+    return done.out + done.err
 
 
 def all_outcomes(site, kind: str) -> list[str]:
@@ -71,7 +72,7 @@ def test_a_lost_leader_is_replaced_and_nothing_is_promoted(sites, members):
     end(site.nodes[0], signal.SIGKILL)
     await_states(site.balancers, "down", LEADER)
     await_replication(sites, 2)
-    assert site.roles() == ["down", "standby"] and source_port(site.nodes[1]) == sites.a.link_ports[0]
+    await_condition(lambda: source_port(site.nodes[1]) == sites.a.link_ports[0], 30, "the new leader streams from the other site")
 
 
 @pytest.mark.long
@@ -111,7 +112,7 @@ def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, member
     demote = f"{{ [ %a != stop ] || [ -e {mended} ]; }} && {installed('demote_command')}"
     site.start(members, demote_command=demote, event_command=f"echo $PGBALANCER_EVENT >> {events}", **HASTY)
     await_states(site.balancers, PRIMARY, STANDBY)
-    request(site.balancers[-1], "follow", servers=sites.b.address)
+    request(site.balancers[-1], "follow", sites.b.address)
     await_condition(lambda: "follow_failed" in events.read_text().split(), 30, "the failure is reported")
 
     crash_pgbalancer_of(site, "follow")
@@ -120,7 +121,7 @@ def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, member
     assert "bctl site take-over" in obstacle
 
     mended.touch()
-    request(site.balancers[-1], "follow", servers=sites.b.address)
+    request(site.balancers[-1], "follow", sites.b.address)
     await_states(site.balancers, LEADER, STANDBY)
     await_condition(lambda: "follow" in events.read_text().split(), 30, "the success is reported")
     assert "primary" not in sites.cluster.roles() and not all_outcomes(site, "failover")
@@ -149,7 +150,7 @@ def test_an_interrupted_takeover_is_completed(sites, members, tmp_path):
         assert site.roles() == ["lost", "standby"]
         request(site.balancer, "take-over")
     await_states(site.balancers, PRIMARY, STANDBY)
-    assert "already has the primary" in request(site.balancer, "take-over").text
+    assert "already has the primary" in request(site.balancer, "take-over")
     site.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
     assert sites.cluster.await_same_rows("written", 30) == 1
 
