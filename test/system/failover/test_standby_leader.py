@@ -4,10 +4,11 @@ import signal
 
 import pytest
 
-from support.bctl import Bctl
+from support.bctl import Bctl, Done
 from support.failover_steps import await_log, await_states, restart
 from support.moving_cluster import await_obstacle, end, installed, outcomes
 from support.paths import postgres_program
+from support.rest_client import RestClient
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -18,16 +19,12 @@ HASTY = {"startup_grace": "1s", "failover_confirm_time": 0}
 alone_and_in_a_group = pytest.mark.parametrize("members", [1, 3])
 
 
-def request(balancer, *arguments: str) -> str:
-    """Runs `bctl site` again while an operation runs or the pgbalancers have no leader."""
-
-    def accepted():
-        done = Bctl(balancer.directory, "-f", str(balancer.conf_path))("site", *arguments, "--yes")
-        assert done.code == 0, done
-        return done
-
-    done = await_condition(accepted, 20, f"{arguments} is accepted")
-    return done.out + done.err
+def run_site(site, *arguments: str) -> Done:
+    """Runs `bctl site` at the last pgbalancer, once no operation runs."""
+    balancer = site.balancers[-1]
+    rest = RestClient(balancer.rest_port)
+    await_condition(lambda: all(one["status"] != "running" for one in rest.get("/api/v1/operations").json["operations"]), 20)
+    return Bctl(balancer.directory, "-f", str(balancer.conf_path))("site", *arguments, "--yes")
 
 
 def all_outcomes(site, kind: str) -> list[str]:
@@ -38,10 +35,16 @@ def await_end(site, kind: str, result: str) -> None:
     await_condition(lambda: any(one.startswith(result) for one in all_outcomes(site, kind)), 30, f"a {kind} has {result}")
 
 
+def leader_seen_by(balancer) -> int | None:
+    return RestClient(balancer.rest_port).get("/api/v1/watchdog").json["leader_id"]
+
+
 def crash_pgbalancer_of(site, kind: str) -> None:
     deciding = next(balancer for balancer in site.balancers if outcomes(balancer, kind))
     deciding.kill()
     restart([deciding])
+    if len(site.balancers) > 1:
+        await_condition(lambda: len(leaders := set(map(leader_seen_by, site.balancers))) == 1 and None not in leaders, 20, "a new leader")
 
 
 def source_port(server) -> int | None:
@@ -112,7 +115,7 @@ def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, member
     demote = f"{{ [ %a != stop ] || [ -e {mended} ]; }} && {installed('demote_command')}"
     site.start(members, demote_command=demote, event_command=f"echo $PGBALANCER_EVENT >> {events}", **HASTY)
     await_states(site.balancers, PRIMARY, STANDBY)
-    request(site.balancers[-1], "follow", sites.b.address)
+    assert "repeat the command" in run_site(site, "follow", sites.b.address).err
     await_condition(lambda: "follow_failed" in events.read_text().split(), 30, "the failure is reported")
 
     crash_pgbalancer_of(site, "follow")
@@ -121,7 +124,8 @@ def test_an_interrupted_follow_takes_no_writes_and_can_be_repeated(sites, member
     assert "bctl site take-over" in obstacle
 
     mended.touch()
-    request(site.balancers[-1], "follow", sites.b.address)
+    done = run_site(site, "follow", sites.b.address)
+    assert done.code == 0, done
     await_states(site.balancers, LEADER, STANDBY)
     await_condition(lambda: "follow" in events.read_text().split(), 30, "the success is reported")
     assert "primary" not in sites.cluster.roles() and not all_outcomes(site, "failover")
@@ -139,7 +143,7 @@ def test_an_interrupted_takeover_is_completed(sites, members, tmp_path):
     await_end(site, "failover", "succeeded")
     obstacle = site.nodes[0].data / "postgresql.auto.conf.tmp"  # makes the ALTER SYSTEM before the promotion fail
     obstacle.mkdir()
-    request(site.balancers[-1], "take-over")
+    assert run_site(site, "take-over").code != 0
     await_end(site, "takeover", "failed")
 
     crash_pgbalancer_of(site, "takeover")
@@ -148,9 +152,10 @@ def test_an_interrupted_takeover_is_completed(sites, members, tmp_path):
     if members == 1:
         await_log(site.balancers, "no failover: pgbalancer has never known")
         assert site.roles() == ["lost", "standby"]
-        request(site.balancer, "take-over")
+        done = run_site(site, "take-over")
+        assert done.code == 0, done
     await_states(site.balancers, PRIMARY, STANDBY)
-    assert "already has the primary" in request(site.balancer, "take-over")
+    assert "already has the primary" in str(run_site(site, "take-over"))
     site.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
     assert sites.cluster.await_same_rows("written", 30) == 1
 
