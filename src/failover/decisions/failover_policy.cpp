@@ -3,6 +3,7 @@
 #include "failover/successor.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -77,6 +78,12 @@ bool awaits_operator(const NodeSnapshot &node) {
 bool has_known_primary(const AcceptedHistory &accepted, int last_primary) {
     return !accepted.is_standby_site &&
            (names_node(accepted.writer) || (last_primary >= 0 && accepted.system_identifier == 0));
+}
+
+std::string explain_unknown_primary(const AcceptedHistory &accepted) {
+    return fmt::format("pgbalancer has never known this cluster's primary, so it promotes no standby by itself; if the "
+                       "primary runs at another site, run \"bctl site follow HOST\"; if it is lost, run \"bctl {}\"",
+                       accepted.is_standby_site ? "site take-over" : "nodes promote N");
 }
 
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,

@@ -168,7 +168,7 @@ class Forecaster {
         }
         if (result_.lost && !is_standby_cluster(config_) &&
             !has_known_primary(shared_.accepted_history(), shared_.former_primary())) {
-            return std::string(kPrimaryNeverKnown);
+            return explain_unknown_primary(shared_.accepted_history());
         }
         if (!result_.lost && result_.primary >= 0) {
             snapshots[static_cast<size_t>(result_.primary)].status = NodeStatus::down;

@@ -11,7 +11,7 @@
 #include <chrono>
 #include <optional>
 #include <span>
-#include <string_view>
+#include <string>
 
 namespace pgbalancer {
 
@@ -55,9 +55,8 @@ struct PrimaryRecord {
 // be running elsewhere, and only an operator promotes a standby. `last_primary` is an index in the node table, or -1.
 bool has_known_primary(const AcceptedHistory &accepted, int last_primary);
 
-inline constexpr std::string_view kPrimaryNeverKnown =
-    "pgbalancer has never known this cluster's primary, so it promotes no standby by itself; if the primary runs at "
-    "another site, run \"bctl site follow HOST\"; if it is lost, run \"bctl nodes promote N\"";
+// Says so, and what an operator can do.
+std::string explain_unknown_primary(const AcceptedHistory &accepted);
 
 // Returns true if the node runs as a primary and may have the cluster's data. No failover starts by itself then.
 bool awaits_operator(const NodeSnapshot &node);

@@ -222,8 +222,9 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds drain_timeout, bool
     const std::string name = fmt::format("node {}", node.published.id);
     if (index == primary_ && !force) {
         return {.code = AnswerCode::conflict,
-                .message = fmt::format(
-                    "{} is the primary: promote another node first, or use --force, which stops all writes", name)};
+                .message = fmt::format("{} is the {}: promote another node first, or use --force, which stops all {}",
+                                       name, is_standby_cluster_ ? "standby leader" : "primary",
+                                       is_standby_cluster_ ? "replication" : "writes")};
     }
     if (node.admin_state == AdminState::in_service || node.admin_state == AdminState::restarting ||
         (node.admin_state == AdminState::draining && (force || drain_timeout > 0s))) {
@@ -467,6 +468,9 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
                          at(primary_).published.id);
     case NodeFault::unproven: return explain_unproven(index);
     case NodeFault::writable:
+        if ((shared_.hold() & kHoldSwitchover) != 0) {
+            return "the primary is being made a standby";
+        }
         return "the server runs as a primary, but this is a standby cluster; run \"bctl site follow\" to make it a "
                "standby, or \"bctl site take-over\" to let this site take writes";
     case NodeFault::past_fork: return "the standby has WAL that the other site has given up; the node needs recovery";
@@ -542,7 +546,8 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     published.refuses_logins = refuses_logins;
     const bool new_text = !(published.last_error == before.last_error);
     // Beside a primary, a second one is a split brain only if a later check still finds the first (find_diverged()).
-    const bool is_harmless = published.fault == NodeFault::same_server;
+    const bool is_harmless = published.fault == NodeFault::same_server ||
+                             (published.fault == NodeFault::writable && (shared_.hold() & kHoldSwitchover) != 0);
     const bool is_unproven = published.fault == NodeFault::second_primary && primary_ >= 0 && !node.diverged;
     const bool split_brain = status == NodeStatus::quarantined && published.role == NodeRole::primary && !is_harmless &&
                              !is_unproven && published.fault != NodeFault::unproven && !is_standby_cluster_ &&

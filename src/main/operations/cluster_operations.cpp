@@ -160,15 +160,21 @@ NextCheck ClusterOperations::check() {
         }
     } else if (now) {
         begin_automatic(OperationKind::failover, -1, former_primary_);
-    } else if (!due && shared_.primary_node() >= 0) {
-        const auto source = check_leaders_source();
-        const auto returned = !running() ? check_auto_recovery() : std::nullopt;
-        const auto straggler = parts_.config.auto_failback && !running() ? check_rejoin() : std::nullopt;
-        return earliest(source, earliest(returned, straggler));
-    } else if (!due && is_standby_cluster(parts_.config)) {
-        return check_auto_recovery();
+    } else if (!due) {
+        return check_repairs();
     }
     return now ? std::nullopt : due;
+}
+
+// Starts the first automatic operation that is due, other than a failover.
+NextCheck ClusterOperations::check_repairs() {
+    if (shared_.primary_node() < 0) {
+        return is_standby_cluster(parts_.config) ? check_auto_recovery() : std::nullopt;
+    }
+    const auto source = check_leaders_source();
+    const auto returned = !running() ? check_auto_recovery() : std::nullopt;
+    const auto straggler = parts_.config.auto_failback && !running() ? check_rejoin() : std::nullopt;
+    return earliest(source, earliest(returned, straggler));
 }
 
 // The command of an interrupted restart may still start the primary, which after a failover would be a second one.
@@ -344,13 +350,9 @@ NextCheck ClusterOperations::failover_due() {
                                            .switchover_interrupted = switchover_interrupted,
                                            .was_ever_known = was_ever_known,
                                            .is_standby_cluster = follows});
-    const bool is_guarded = !was_ever_known && !follows && view.standby && parts_.nodes.first_check_over() &&
-                            !running() && std::ranges::count(snapshots(), NodeRole::primary, &NodeSnapshot::role) == 0;
-    if (!std::exchange(lacks_first_primary_, is_guarded) && is_guarded) {
-        log_at(LogLevel::warning, "no failover: {}", kPrimaryNeverKnown);
-    }
-    const bool alone =
-        view.condition == PrimaryCondition::down && !view.standby && !(running() && (restarts_primary() || follows));
+    log_unknown_primary(!was_ever_known && !follows && view.standby);
+    const bool alone = view.condition == PrimaryCondition::down && !view.standby &&
+                       (!follows || parts_.nodes.first_check_over()) && !(running() && (restarts_primary() || follows));
     if (!std::exchange(no_candidate_, alone) && alone && decides() && !shared_.in_maintenance()) {
         log_at(LogLevel::error, "no failover: {}",
                follows ? "no node can be the standby leader" : "the primary is lost, and no standby can be promoted");
@@ -362,12 +364,24 @@ NextCheck ClusterOperations::failover_due() {
                        !shared_.in_maintenance() && confirm_time > parts_.config.failover_confirm_time;
     if (waits && !awaits_return_) {
         log_at(LogLevel::notice,
-               "the primary was shut down cleanly, and has {} s to return before a failover (shutdown_grace)",
-               std::chrono::ceil<std::chrono::seconds>(confirm_time).count());
+               "the {} was shut down cleanly, and has {} s to return before a failover (shutdown_grace)",
+               follows ? "standby leader" : "primary", std::chrono::ceil<std::chrono::seconds>(confirm_time).count());
     }
     awaits_return_ = waits || (awaits_return_ && view.condition != PrimaryCondition::present);
-    return watch_.check(view, monotonic_now(),
-                        {.confirm_time = confirm_time, .startup_grace = parts_.config.startup_grace});
+    const NextCheck due = watch_.check(view, monotonic_now(),
+                                       {.confirm_time = confirm_time, .startup_grace = parts_.config.startup_grace});
+    // A change of the standby leader can end before the pgbalancers have agreed on its result.
+    return follows && promotion().stage == PromotionStage::promoted ? std::nullopt : due;
+}
+
+// Logs once that the guard withholds a failover. It is silent while the pgbalancers are about to have a primary.
+void ClusterOperations::log_unknown_primary(bool is_unknown) {
+    const bool withholds = is_unknown && parts_.nodes.first_check_over() && (shared_.hold() & kHoldFailover) == 0 &&
+                           !running() && !promotion().is_promised() &&
+                           std::ranges::count(snapshots(), NodeRole::primary, &NodeSnapshot::role) == 0;
+    if (!std::exchange(lacks_first_primary_, withholds) && withholds) {
+        log_at(LogLevel::warning, "no failover: {}", explain_unknown_primary(parts_.nodes.lineage().history));
+    }
 }
 
 std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {

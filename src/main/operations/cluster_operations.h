@@ -181,6 +181,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
     void on_link_lost(const Error &) override {}
 
+    NextCheck check_repairs();
     NextCheck check_rejoin();
     std::vector<RecoveryCandidate> recovery_candidates() const;
     NextCheck check_auto_recovery();
@@ -188,6 +189,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void begin_automatic(OperationKind kind, int node, int old_primary, int left_behind_at = -1);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     NextCheck failover_due();
+    void log_unknown_primary(bool is_unknown);
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;

@@ -76,6 +76,16 @@ def test_a_lost_leader_is_replaced_and_nothing_is_promoted(sites, members):
     await_states(site.balancers, "down", LEADER)
     await_replication(sites, 2)
     await_condition(lambda: source_port(site.nodes[1]) == sites.a.link_ports[0], 30, "the new leader streams from the other site")
+    site.await_shown("down", "standby_leader")
+    assert len(all_outcomes(site, "failover")) == len(failovers) + 1
+
+
+def test_a_single_node_is_the_leader(sites):
+    server = sites.b.nodes[0]
+    balancer = sites.b.start(standby_cluster=sites.a.address, backends=[(server.host, server.port)], backend_data_directory1=None)
+    await_end(sites.b, "follow", "succeeded")
+    assert "target_session_attrs" in server.scalar("SHOW primary_conninfo")
+    assert balancer.query("SELECT count(*) FROM written", dbname="postgres") == [(0,)]
 
 
 @pytest.mark.long
