@@ -5,8 +5,6 @@
 #include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 
-#include <algorithm>
-
 namespace pgbalancer {
 
 namespace {
@@ -46,6 +44,7 @@ int run_leader_change(RunningOperation &op) {
         return op.reporter.fail(pointed.error().message);
     }
     std::vector<int> others = followers(op, leader);
+    std::erase_if(others, [&](int node) { return receives_from(op, node, leader); });
     if (is_switchover) {
         others.push_back(former);
     }

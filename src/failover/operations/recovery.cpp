@@ -145,7 +145,9 @@ class Recovery {
     // Keeps pgbalancer-server's warning about lost commits for the outcome, because an operator may not read the log.
     void note_saved_wal(std::string_view line) {
         if (line.starts_with("warning: only this server has ")) {
-            saved_wal_ += fmt::format("; {}", line);
+            const bool is_one_of_many = op_.operation.kind == OperationKind::follow;
+            saved_wal_ +=
+                fmt::format("; {}{}", is_one_of_many ? fmt::format("node {}: ", op_.backend(node_).id) : "", line);
         }
     }
 

@@ -12,7 +12,7 @@ from support.moving_cluster import await_outcome, end, installed, slots
 from support.paths import postgres_program
 from support.synchronous_mode import await_holder
 from support.waiting import await_condition
-from support.writers import SCHEMA, Writers
+from support.writers import ROLLED_BACK, SCHEMA, Writers
 
 pytestmark = pytest.mark.pooler_only
 
@@ -200,14 +200,17 @@ def test_planned_swaps_lose_no_commit(sites, swaps, settings):
     with writers_at(sites, active, passive) as writers:
         for _ in range(swaps):
             await_commits(writers)
+            aborted = writers.outcomes[ROLLED_BACK]
             run(active, "site", "follow", passive.address)
+            assert writers.outcomes[ROLLED_BACK] == aborted, [one for one in writers.failures if one.sqlstate != READ_ONLY]
             assert "no WAL is missing;" in run(passive, "site", "take-over")
             active, passive = passive, active
             active.await_roles("primary", "standby")
             passive.await_roles("standby", "standby")
             passive.await_shown("standby_leader", "standby")
         await_commits(writers)
-        assert set(writers.outcomes) == {"done", READ_ONLY}, writers.failures
+        # Like a failover, a takeover aborts the transactions that are open on the leader. These were read-only.
+        assert set(writers.outcomes) - {ROLLED_BACK} == {"done", READ_ONLY}, [one for one in writers.failures if one.sqlstate != READ_ONLY]
 
         # The site that has taken over is an ordinary cluster, and the other site follows its switchover.
         assert await_holder(active.balancer) == 1
