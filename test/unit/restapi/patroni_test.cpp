@@ -63,6 +63,12 @@ TEST(each_member_state_passes_its_checks) {
     unbalanced.is_balanced = false;
     ClusterMember held = primary(); // during a switchover
     held.is_leader = false;
+    ClusterMember site_leader = primary();
+    site_leader.is_primary = site_leader.snapshot.standby_leader = true;
+    const auto lagging = [](ClusterMember member) {
+        member.lags_site = true;
+        return member;
+    };
     const struct {
         const char *what;
         ClusterMember member;
@@ -73,6 +79,11 @@ TEST(each_member_state_passes_its_checks) {
         {"standby", standby(), "/replica /standby /read-only /asynchronous /async /health"},
         {"synchronous standby", standby(SyncRole::sync),
          "/replica /standby /read-only /synchronous /sync /read-only-sync /read-only-synchronous /health"},
+        {"a standby leader", site_leader,
+         "/leader /standby-leader /standby_leader /read-only /read-only-sync /read-only-synchronous /read-only-quorum "
+         "/health"},
+        {"a lagging standby leader", lagging(site_leader), "/leader /standby-leader /standby_leader /health"},
+        {"a standby that lags behind the other site", lagging(standby()), "/health"},
         {"one of a quorum", standby(SyncRole::quorum),
          "/replica /standby /read-only /quorum /read-only-quorum /health"},
         {"no reads wanted", unbalanced, "/health"},
