@@ -8,7 +8,6 @@
 #include "shm/shared_state.h"
 
 #include <array>
-#include <chrono>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -77,10 +76,6 @@ struct NodeReport {
     bool is_up() const { return snapshot.status == NodeStatus::up; }
     bool is_standby_leader() const { return is_primary && snapshot.standby_leader; }
     bool takes_writes() const { return is_primary && !snapshot.standby_leader; }
-    // Whether the node serves no reads because it lags by more than standby_cluster_max_lag, or by an unknown time.
-    bool exceeds_site_lag(std::chrono::milliseconds limit) const {
-        return limit.count() != 0 && position.exceeds_site_lag;
-    }
     // The lag that reports show: behind the primary that takes the writes, wherever that is.
     std::optional<uint64_t> shown_lag_bytes() const { return is_in_standby_cluster ? site_lag_bytes : lag_bytes; }
     std::optional<int64_t> shown_lag_us() const { return is_in_standby_cluster ? site_lag_us : lag_us; }

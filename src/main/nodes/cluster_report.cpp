@@ -39,6 +39,9 @@ std::string number_of(const SharedState &shared, int index) {
 
 // Without a primary, a standby's lag behind the last primary is shown, which helps to choose a successor.
 std::string lag_text(const SharedState &shared, const NodeReport &node) {
+    if (node.is_in_standby_cluster) {
+        return node.site_lag_bytes ? std::to_string(*node.site_lag_bytes) : "-";
+    }
     if (node.snapshot.role != NodeRole::standby || node.position.lsn == 0) {
         return "-";
     }
@@ -53,7 +56,8 @@ std::string remark_of(const SharedState &shared, const NodeReport &report) {
                                                             : "");
     for (const std::string &remark :
          {login_remark(report.logins), shared.settings_remark(report.index), refusal_remark(report.refused_functions()),
-          report.servers_remark(), shared.lag_remark(report.index)}) {
+          report.servers_remark(), shared.lag_remark(report.index), report.site_lag_remark(),
+          report.is_standby_leader() ? site_link_problem(shared) : ""}) {
         text += (text.empty() || remark.empty() ? "" : "; ") + remark;
     }
     return text;

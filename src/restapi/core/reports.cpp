@@ -60,7 +60,7 @@ PoolReport read_pool(const SharedState &shared) {
 }
 
 bool lags_behind_other_site(const Config &config, const NodeReport &node) {
-    return is_standby_cluster(config) && node.exceeds_site_lag(config.standby_cluster_max_lag);
+    return is_standby_cluster(config) && node.position.exceeds_site_lag;
 }
 
 std::optional<std::string> utc_text(int64_t wall_us, unsigned digits) {
