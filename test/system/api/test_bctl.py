@@ -435,7 +435,7 @@ def test_manual_and_completion_know_every_command_and_option(bctl):
 def test_help_groups_the_commands_and_has_an_example_for_each(bctl):
     groups = re.findall(r"(?m)^[A-Z].*:\n((?:  [a-z].*\n)+)", bctl("help").out)
     assert len(groups) > 5 and all(group.count("\n") < 15 for group in groups)
-    for name in re.findall(r"(?m)^  ([a-z]+(?: [a-z]+)?)", "".join(groups)):
+    for name in re.findall(r"(?m)^  ([a-z]+(?: [a-z-]+)?)", "".join(groups)):
         text = bctl("help", *name.split()).out
         assert f"Example: bctl {name}" in text and re.search(r"(?i)\bdata\b|changes nothing", text), text
     assert "OVERWRITES DATA" in bctl("help", "recover").out

@@ -174,9 +174,9 @@ def test_200(description, moving, managed):
 # --- What is wrong with a request ---
 
 
-def test_400_413_415(balancer, description, with_body):
+def test_400_413_415(make_balancer, description, with_body):
     """Each operation with a body: too long a one, another type, no JSON, an unknown field, a wrong type in every field."""
-    rest = CheckedClient(balancer.rest_port, description)
+    rest = CheckedClient(make_balancer(**ADMIN).rest_port, description)  # only a server knows the fields of PATCH /parameters
     schemas = description.document["components"]["schemas"]
     for method, template, operation in description.operations():
         if (method, template) not in with_body:
