@@ -251,7 +251,7 @@ Reply post_watchdog_remove(ApiServer &api, ApiCall &call) {
 } // namespace
 
 Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request, std::string message, int text) {
-    const std::chrono::seconds wait(parse_number<int>(call.request.parameter("wait").value_or("0")).value_or(-1));
+    const std::chrono::seconds wait{parse_number<int>(call.request.parameter("wait").value_or("0")).value_or(-1)};
     if (wait.count() < 0 || wait.count() > kMaxWaitSeconds) {
         return error_response(400, "invalid_parameter",
                               fmt::format("wait must be a number of seconds from 0 to {}", kMaxWaitSeconds));
