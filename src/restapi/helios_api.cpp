@@ -70,22 +70,24 @@ bool is_healthy(const NodeReport &node) {
     return is_taken_out(node.snapshot.status) ? node.responds() : node.snapshot.is_used();
 }
 
-Json helios_node_json(const NodeReport &node) {
-    const bool healthy = is_healthy(node);
+Json helios_node_json(const Config &config, const NodeReport &node) {
+    const bool lags = is_healthy(node) && lags_behind_other_site(config, node);
+    const bool healthy = is_healthy(node) && !lags;
     const std::optional<uint64_t> lag_bytes =
         node.site_lag_bytes || node.is_primary ? node.site_lag_bytes : node.lag_bytes;
     const std::string_view why =
         node.snapshot.last_error.view().empty() ? node.seen.last_error.view() : node.snapshot.last_error.view();
-    return Json::object({{"address", address_of(node.snapshot)},
-                         {"healthy", healthy},
-                         {"last_check", utc_text(node.seen.last_check_us, 3)},
-                         {"failure_count", node.seen.consecutive_failures},
-                         {"last_error", healthy ? Json() : Json(why)},
-                         {"latency_ms", healthy ? us_to_ms(node.seen.last_duration_us) : 0.0},
-                         {"replication_lag_bytes", node.takes_writes() ? Json() : Json(lag_bytes)},
-                         {"enabled", !is_taken_out(node.snapshot.status)},
-                         {"status", name_of(node.snapshot.status)},
-                         {"role", role_name(node.snapshot)}});
+    return Json::object(
+        {{"address", address_of(node.snapshot)},
+         {"healthy", healthy},
+         {"last_check", utc_text(node.seen.last_check_us, 3)},
+         {"failure_count", node.seen.consecutive_failures},
+         {"last_error", healthy ? Json() : Json(lags ? "the lag exceeds standby_cluster_max_lag" : why)},
+         {"latency_ms", healthy ? us_to_ms(node.seen.last_duration_us) : 0.0},
+         {"replication_lag_bytes", node.takes_writes() ? Json() : Json(lag_bytes)},
+         {"enabled", !is_taken_out(node.snapshot.status)},
+         {"status", name_of(node.snapshot.status)},
+         {"role", role_name(node.snapshot)}});
 }
 
 HttpResponse node_not_found(const ApiCall &call) { return call.error(404, "unknown_node", "Node not found"); }
@@ -101,14 +103,15 @@ Reply change_helios_node(ApiServer &api, ApiCall &call, RequestKind kind, const 
 }
 
 Reply get_helios_nodes(ApiServer &api, ApiCall &) {
-    return json_response(array_json(read_node_reports(api.shared()), helios_node_json));
+    const auto describe = [&api](const NodeReport &node) { return helios_node_json(api.config(), node); };
+    return json_response(array_json(read_node_reports(api.shared()), describe));
 }
 
 Reply get_helios_node(ApiServer &api, ApiCall &call) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto index = find_node_at(api.shared(), call.arguments[0]);
     const auto found = std::ranges::find(nodes, index.value_or(-1), &NodeReport::index);
-    return found == nodes.end() ? node_not_found(call) : json_response(helios_node_json(*found));
+    return found == nodes.end() ? node_not_found(call) : json_response(helios_node_json(api.config(), *found));
 }
 
 Reply post_helios_enable(ApiServer &api, ApiCall &call) {

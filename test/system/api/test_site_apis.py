@@ -63,7 +63,10 @@ def test_patronis_key_swaps_the_sites(sites):
 
 
 def test_bctl_shows_the_site_and_asks_before_a_takeover(sites, tmp_path):
-    sites.start()
+    sites.a.start()
+    helios = RestClient(free_port())
+    sites.b.start(standby_cluster=sites.a.address, standby_cluster_max_lag="2s", rest_api_helios_port=helios.port)
+    sites.b.await_shown("standby_leader", "standby")
     bctl = Bctl(tmp_path, "-f", sites.b.balancer.conf_path)
     rest = CheckedClient(sites.b.balancer.rest_port, Description(sites.b.rest))
     await_condition(lambda: bctl("site").record["other_site.state"] == "answers")
@@ -76,6 +79,9 @@ def test_bctl_shows_the_site_and_asks_before_a_takeover(sites, tmp_path):
 
     sites.link.cut()
     await_condition(lambda: bctl("site").record["other_site.state"] == "silent")
+    await_condition(lambda: helios.get("/health/ready").status == 503, 20, "both nodes lag too far")
+    assert all("standby_cluster_max_lag" in node["last_error"] and not node["healthy"] for node in helios.get("/nodes").json)
+    assert not any(node["serves_reads"] for node in rest.get("/api/v1/site").json["nodes"])
     assert rest.post("/api/v1/site/take-over?keep_commits=true").json["code"] == "loses_commits"
     declined = bctl.on_terminal("site", "take-over", answers=(("[y/N]", "n\n"),))
     assert declined.code == CONFLICT and "WAL" in declined.text and "primary" not in sites.b.roles(), declined
