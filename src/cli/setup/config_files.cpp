@@ -159,8 +159,10 @@ ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft
         if (manages && !member.data_directory.empty()) {
             set("backend_data_directory", member.data_directory);
         }
+        // A standby leader comes first, and the others stream from it unless they too use the other site.
         if (const ServerInfo *other = member_elsewhere(draft.members, member);
-            other != nullptr && !member.in_recovery) {
+            other != nullptr &&
+            (!member.in_recovery || (&member == &draft.members.front() && other->source != member.source))) {
             set("backend_replication_hostname", other->source.host);
             set("backend_replication_port", std::to_string(other->source.port));
         }

@@ -64,7 +64,12 @@ void LoginChecker::poll() {
     }
     const bool idle = current_ == attempts_.size();
     const bool due = began_ == 0ns || monotonic_now() - began_ >= kRoundPeriod;
-    if (idle && (due || shared_.nodes_generation() != nodes_generation_)) {
+    // A standby cluster moves to another timeline without any change of its nodes.
+    NodeObservation seen;
+    const bool has_new_timeline = shared_.has_standby_leader() && result_.status_monotonic_us != 0 &&
+                                  shared_.read_observation(index_, seen) && seen.outcome == CheckOutcome::answered &&
+                                  seen.timeline > result_.server_status.timeline;
+    if (idle && (due || has_new_timeline || shared_.nodes_generation() != nodes_generation_)) {
         nodes_generation_ = shared_.nodes_generation();
         began_ = monotonic_now();
         current_ = 0;

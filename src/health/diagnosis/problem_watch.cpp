@@ -19,8 +19,9 @@ constexpr int64_t kShortErrorSpanMs = 10000;
 constexpr int kAlwaysSampledRows = 256;
 constexpr size_t kMostFailingPools = 4;
 constexpr int64_t kInterruptionLastsMs = 300000;
-constexpr int64_t kPanicExplainsMs = 60000;   // a failover follows the crash within this time
-constexpr int64_t kSameInterruptionMs = 3000; // the signs of one interruption arrive within this time
+constexpr int64_t kLastingLinkProblemMs = 8000; // a WAL receiver tries again after five seconds
+constexpr int64_t kPanicExplainsMs = 60000;     // a failover follows the crash within this time
+constexpr int64_t kSameInterruptionMs = 3000;   // the signs of one interruption arrive within this time
 
 } // namespace
 
@@ -290,7 +291,7 @@ void ProblemWatch::check_other_site() {
     }
     const auto found = explain_site_lag(facts);
     site_problem_ms_ = found ? now_ms_ - facts.lasted_ms : 0;
-    if (found) {
+    if (found && (facts.lasted_ms >= kLastingLinkProblemMs || !facts.lagging.empty())) {
         problems_.push_back(*found);
     }
 }

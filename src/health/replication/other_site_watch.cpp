@@ -189,6 +189,16 @@ const OtherSiteWatch::Server *OtherSiteWatch::find_primary() const {
     return found;
 }
 
+// Prefers the error of the server that was last seen as the primary.
+std::string_view OtherSiteWatch::find_error() const {
+    std::string_view error;
+    for (const Server &server : servers_) {
+        const bool was_primary = server.target.host == state_.host.view() && server.target.port == state_.port;
+        error = error.empty() || (was_primary && !server.error.empty()) ? std::string_view(server.error) : error;
+    }
+    return error;
+}
+
 // If all servers are standbys, as in the middle of a planned swap, there is no WAL beyond theirs.
 void OtherSiteWatch::take_standbys() {
     uint64_t lsn = 0;
@@ -204,14 +214,12 @@ void OtherSiteWatch::conclude() {
     using enum OtherSiteState::Contact;
     const OtherSiteState before = shared_.other_site_state();
     const auto has_answered = [](const Server &server) { return server.answer.lsn != 0; };
-    const auto failed = std::ranges::find_if(servers_, [](const Server &server) { return !server.error.empty(); });
     const bool is_untried = std::ranges::any_of(
         servers_, [&](const Server &server) { return !has_answered(server) && server.error.empty(); });
     const Server *primary = find_primary();
     lost_us_ = primary == nullptr && state_.contact == answers ? monotonic_now_us() : lost_us_;
     receipt_us_ = shared_.has_standby_leader() ? receipt_us_ : 0;
-    state_.error.set(primary != nullptr || failed == servers_.end() ? ""
-                                                                    : shortened(failed->error, state_.error.kMaxBytes));
+    state_.error.set(primary != nullptr ? "" : shortened(find_error(), state_.error.kMaxBytes));
     if (primary != nullptr) {
         const Answer &answer = primary->answer;
         state_.contact = answers;
@@ -226,7 +234,7 @@ void OtherSiteWatch::conclude() {
     } else if (std::ranges::all_of(servers_, has_answered)) {
         state_.contact = standbys;
         take_standbys();
-    } else if (receipt_us_ > lost_us_) {
+    } else if (receipt_us_ > lost_us_ && !is_untried) {
         state_.contact = streams;
     } else if (state_.contact != unknown || (!is_untried && (has_asked_leader_ || !awaits_first_answer()))) {
         state_.contact = std::ranges::any_of(servers_, has_answered) ? standbys : silent;
