@@ -176,7 +176,7 @@ std::string site_link_problem(const SharedState &shared) {
         return is_cut_off ? "the other site cannot be reached, and the standby leader receives no WAL"
                           : "the other site cannot be reached";
     }
-    return site.contact == answers && is_cut_off
+    return site.has_primary() && is_cut_off
                ? fmt::format("the standby leader receives no WAL, although the other site's primary {} answers",
                              host_and_port(site.host.view(), site.port))
                : "";
