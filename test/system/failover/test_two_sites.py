@@ -240,7 +240,8 @@ def test_a_takeover_fetches_the_wal_that_the_other_sites_standby_has(sites):
 def commits_in(directory: str) -> set[int]:
     """The transactions whose commit records are in these WAL files."""
     files = sorted(file.name for file in Path(directory).iterdir() if len(file.name) == 24)
-    dump = subprocess.run([postgres_program("pg_waldump"), "-p", directory, "-r", "Transaction", files[0], files[-1]], capture_output=True, text=True)
+    argv = [postgres_program("pg_waldump"), "-p", directory, "-r", "Transaction", files[0], files[-1]]
+    dump = subprocess.run(argv, capture_output=True, text=True)  # fails at the end of the WAL
     return {int(xid) for xid in re.findall(r"tx: +(\d+),.* desc: COMMIT", dump.stdout)}
 
 
