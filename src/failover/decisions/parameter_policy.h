@@ -34,8 +34,11 @@ struct ParameterOnServer {
     std::string in_files() const { return entry.value_or(without_entry()); }
     bool is_from_files() const { return source == "configuration file"; }
     bool is_from_command_line() const { return source == "command line"; }
-    // PostgreSQL leaves pending_restart set if a parameter's only line is removed before the restart.
-    bool waits_for_restart() const { return pending && (entry || other_entry || is_from_files()); }
+    // PostgreSQL also sets pending_restart for a line that the command line overrides, and leaves the flag set if a
+    // parameter's only line is removed before the restart.
+    bool waits_for_restart() const {
+        return pending && !is_from_command_line() && (entry || other_entry || is_from_files());
+    }
 };
 
 struct EntryDecision {

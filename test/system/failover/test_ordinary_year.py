@@ -100,11 +100,13 @@ def await_failover(site: Site) -> None:
 
 def work_by_the_manual(year: Year, site: Site) -> None:
     every = site.count
-    for heading, restarts in ("Minor update", every), ("Restart all servers", every), ("Reboot a standby", 1), ("Reboot the primary", 1):
+    steps = {"Minor update": every, "Change PostgreSQL's parameters": 0, "Restart all servers": every}
+    for heading, restarts in (steps | {"Reboot a standby": 1, "Reboot the primary": 1}).items():
         before = start_times(site)
         with year.event(heading):
             site.follow(heading)
         assert len(start_times(site) - before) == restarts, heading
+    assert {server.scalar("SHOW max_connections") for server in site.servers.nodes} == {"300"}
 
 
 def update_pgbalancer(year: Year, site: Site) -> None:
@@ -163,9 +165,11 @@ def upgrade(year: Year, site: Site) -> None:
 def move(year: Year, site: Site) -> None:
     """Runs after upgrade(), because all new test servers have the system identifier that the site began with."""
     old = site.servers
+    site.request("bctl parameters reset max_connections")  # the new servers have less
     with year.event(heading := "Move by logical replication"):
         site.follow(heading, site.make_servers(site.primary.scalar("SHOW wal_keep_size")))
         old.stop()
+    await_condition(lambda: {server.scalar("SHOW work_mem") for server in site.servers.nodes} == {"16MB"}, DEADLINE)
 
 
 def test_a_year_of_routine_work_needs_no_rescue(site):
