@@ -219,6 +219,16 @@ std::string ParameterServers::obstacle() const {
     return found == servers_.end() ? "" : fmt::format("{}: {}", op_.name(found->node), found->obstacle);
 }
 
+std::string ParameterServers::why_unknown(const std::string &name) const {
+    const ParameterServer *primary = find(primary_);
+    if (primary == nullptr || !primary->absence.empty() || name.find('.') != std::string::npos) {
+        return {};
+    }
+    const auto shown = op_.query(primary_, fmt::format("SELECT current_setting({})", sql_literal(name)));
+    return !shown && shown.error().sqlstate == "42704" ? without_severity(shown.error().message)
+                                                       : ""; // undefined_object
+}
+
 Status ParameterServers::try_value(const std::string &name, const ServerValue &value) {
     const ParameterServer &primary = *find(primary_);
     const ServerValue former = primary.setting(name).entry;

@@ -43,6 +43,8 @@ class ParameterServers {
 
     // Returns why no parameter can be changed now, or an empty text.
     std::string obstacle() const;
+    // Returns the primary's error if PostgreSQL has no such parameter, or an empty text. Needs no privilege.
+    std::string why_unknown(const std::string &name) const;
     // Has PostgreSQL check the value: writes the entry on the primary, and puts the former entry back at once. Call it
     // only without an obstacle(). The error has PostgreSQL's message.
     Status try_value(const std::string &name, const ServerValue &value);

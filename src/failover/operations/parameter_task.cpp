@@ -175,7 +175,12 @@ class ParameterWork {
     ParameterRound change(const Json &values, bool all_or_nothing) {
         ParameterServers servers(op_);
         if (const std::string obstacle = servers.obstacle(); !obstacle.empty()) {
-            answer(AnswerCode::conflict, obstacle);
+            for (const char *name : values.names()) {
+                if (const std::string why = servers.why_unknown(name); !why.empty()) {
+                    refused_.set(name, why);
+                }
+            }
+            answer(refused_.names().empty() ? AnswerCode::conflict : AnswerCode::invalid, obstacle);
             return ParameterRound::unfinished;
         }
         const ServerParameters good = accepted(servers, values, all_or_nothing);
