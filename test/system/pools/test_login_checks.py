@@ -32,12 +32,17 @@ def test_clients_log_in_while_the_server_is_full(session_directory):
         balancer = PgBalancer(session_directory, cluster, num_init_children=1)
         stack.callback(balancer.stop)
         sessions = [stack.enter_context(balancer.connect(dbname="postgres", user=user)) for user in ("app", "other")]
-        with suppress(psycopg.OperationalError):
-            while True:
-                stack.enter_context(cluster.primary.connect())
+
+        def fill_server() -> None:
+            with suppress(psycopg.OperationalError):
+                while True:
+                    stack.enter_context(cluster.primary.connect())
+
+        fill_server()
         admin.execute("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; GRANT CONNECT ON DATABASE postgres TO app, health")
 
         def is_refused() -> bool:
+            fill_server()  # a short login of pgbalancer's own may have held a place
             if not gets_in(balancer, "app"):
                 pytest.fail("a role that may connect was refused")
             return not gets_in(balancer, "other")
