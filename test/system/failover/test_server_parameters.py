@@ -5,7 +5,7 @@ import json
 import pytest
 
 from support.bctl import Bctl
-from support.moving_cluster import await_writes, end, installed, pid_in, restarting, status_of
+from support.moving_cluster import ADMIN, await_writes, end, installed, pid_in, restarting, status_of
 from support.rest_client import RestClient
 from support.waiting import await_condition
 
@@ -149,6 +149,14 @@ def test_a_rebuilt_server_gets_the_values(moving, guard, settings, bctl):
     await_condition(lambda: shown(moving, "work_mem") == ["7MB"] * 3, 30)
 
 
+def test_a_server_that_joins_gets_the_values(moving, make_balancer, bctl):
+    balancer = make_balancer(backends=[(server.host, server.port) for server in moving.nodes[:2]], **ADMIN)
+    bctl(balancer, "parameters", "set", "work_mem=7MB")
+    assert shown(moving, "work_mem") == ["7MB", "7MB", "4MB"]
+    bctl(balancer, "set", f"backend_hostname2={moving.nodes[2].host}", f"backend_port2={moving.nodes[2].port}")
+    await_condition(lambda: shown(moving, "work_mem") == ["7MB"] * 3, 30)
+
+
 def test_restarts_raise_and_lower_a_limit_in_the_right_order(moving, guard, settings, bctl):
     def restarted():
         return json.loads(bctl(balancer, "nodes", "restart", "--all", "--if-pending", "-F", "json").out)["restarted"]
@@ -209,7 +217,11 @@ def test_a_reset_before_the_restart_clears_pending_restart(moving, guard, bctl):
 
 @pytest.mark.parametrize(
     "change, is_stopped",
-    [("shared_preload_libraries=absent", False), pytest.param("shared_buffers=7TB", False, marks=pytest.mark.long), ("shared_buffers=7TB", True)],
+    [
+        ("shared_preload_libraries=absent", False),
+        pytest.param("shared_buffers=7TB", False, marks=pytest.mark.long),
+        ("shared_buffers=7TB", True),
+    ],
     ids=["library", "memory", "failed_start"],
 )
 def test_a_value_that_keeps_a_standby_from_starting_is_taken_back(moving, guard, settings, bctl, change, is_stopped):
