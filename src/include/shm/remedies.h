@@ -1,5 +1,5 @@
 // remedies.h: the one table of routing reasons, probe causes and pin reasons, each with its remedy. `bctl advise` and
-// EXPLAIN ROUTE show it, and a test compares doc/ADVICE.md with it. Pure.
+// EXPLAIN ROUTE show it, and a test compares doc/dev/REMEDIES.md with it. Pure.
 #pragma once
 
 #include <cstdint>

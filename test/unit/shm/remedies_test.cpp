@@ -26,13 +26,10 @@ TEST(the_manual_has_the_same_remedies) {
     for (const Remedy &row : all_remedies()) {
         wanted += row.change.empty() ? "" : fmt::format("| `{}` | {} | {} |\n", row.name, row.change, row.risk);
     }
-    std::ifstream manual(std::filesystem::path(__FILE__).parent_path() / "../../../doc/ADVICE.md");
+    std::ifstream manual(std::filesystem::path(__FILE__).parent_path() / "../../../doc/dev/REMEDIES.md");
     std::string found;
     for (std::string line; std::getline(manual, line);) {
         std::erase(line, '\\');
-        if (line == "## Remedies") {
-            found.clear();
-        }
         found += line.starts_with("| `") ? line + "\n" : "";
     }
     assert_string_equal(found.c_str(), wanted.c_str());
