@@ -243,8 +243,7 @@ constexpr Parameter kTable[] = {
      "'auto' uses io_uring if the kernel allows it. Many containers forbid io_uring; check the startup log."},
     {"pool_mode", pooling, choice<&Config::pool_mode>(kPoolModes), kReload,
      "Whether a client keeps its server connection for one transaction or for the whole session.",
-     "Statement mode is like transaction mode, but forbids transaction blocks. In transaction mode, a session that has state (a "
-     "temporary table, for example) keeps its server connection. A change affects only new clients."},
+     "Statement mode is like transaction mode, but forbids transaction blocks. A change affects only new clients."},
     {"database_pool_mode", pooling, PoolModesType{&Config::database_pool_mode, kPoolModes}, kReload,
      "Pool mode for individual databases, such as 'reports:session, shop:transaction'.",
      "Database names must match exactly."},
@@ -679,17 +678,15 @@ constexpr Parameter kTable[] = {
      "Text of a NOTICE that each client gets at login."},
     {"lazy_begin", behaviour, BoolType{&Config::lazy_begin}, kReload,
      "Confirms BEGIN to the client at once, but delays the real BEGIN until a statement needs the primary.",
-     "A client that pauses after BEGIN then holds no server connection. now() returns the time when BEGIN reached the primary. With a "
-     "pgbouncer.ini and no standbys, the default is off."},
+     "now() returns the time when BEGIN reached the primary. With a pgbouncer.ini and no standbys, the default is off."},
     {"share_listeners", behaviour, BoolType{&Config::share_listeners}, kReload,
      "Lets idle sessions that have used LISTEN share one server connection per pool and worker.",
      "When off, each listening session keeps its own server connection. After you turn this off, each listening session gets its own "
      "connection at its next statement."},
     {"listener_buffer_size", behaviour, BytesType{&Config::listener_buffer_size}, kReload,
      "Amount of unread notifications that each client may always have.",
-     "A worker keeps each unread notification once for all its clients. While these take more than 32 times this size, it disconnects "
-     "the client that is furthest behind, if that client exceeds this size. These limits apply only in transaction mode with "
-     "share_listeners."},
+     "If a worker's unread notifications exceed 32 times this size, it disconnects the client that is furthest behind. This applies only "
+     "in transaction mode with share_listeners."},
     {"sequence_pin", behaviour, choice<&Config::sequence_pin>(kSequencePins), kReload,
      "When pgbalancer saves a session's values for currval and lastval, before another session gets its server connection.",
      "With on, it always does, which costs the server an extra query. With auto, it does not for frequent statements, until a client "
@@ -697,13 +694,12 @@ constexpr Parameter kTable[] = {
      "See DIFFERENCES.md."},
     {"schema_change_wait", behaviour, milliseconds(&Config::schema_change_wait, 0ms, 60s), kReload,
      "Maximum time that DDL, such as ALTER TABLE, blocks other queries while waiting for its lock.",
-     "After this time, pgbalancer rolls the DDL back, sends a NOTICE, and retries when the table is free. Sessions with a lock_timeout "
-     "or statement_timeout are not affected. 0 means no limit. With a pgbouncer.ini, the default is 0."},
+     "After this time, pgbalancer rolls the DDL back, and retries later; see MIGRATIONS.md. 0 means no limit. With a pgbouncer.ini, the "
+     "default is 0."},
     {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, kReload,
      "Functions that leave no session state, such as settings or temporary tables.",
-     "pgbalancer does not check for session state after these functions, which saves a query. SHOW POOL_PROBES shows which functions "
-     "cause such checks. Names can include a schema. If a listed function does leave state, other sessions can inherit that state. If a "
-     "listed function calls nextval, do not use currval or lastval for that sequence."},
+     "This saves a probe after each call; see SHOW POOL_PROBES. Names can include a schema. If a listed function does leave state, other "
+     "sessions can inherit that state. If a listed function calls nextval, do not use currval or lastval for that sequence."},
     {"prepared_statement_cache_size", behaviour, IntType{&Config::prepared_statement_cache_size, 1, 65536}, kReload,
      "Maximum number of prepared statements kept on each server connection.",
      "At the limit, pgbalancer drops the least recently used statement, and prepares it again when needed. A change affects only new "
@@ -775,7 +771,7 @@ constexpr Parameter kTable[] = {
      "Empty means the system default."},
     {"ssl_ecdh_curve", encryption, TextType{&Config::ssl_ecdh_curve, TextKind::plain}, kGuardedReload,
      "Key exchange groups in order of preference, separated by colons.",
-     "The default groups make TLS handshakes much faster than the curve P-384 does. Empty means the system default."},
+     "P-384 makes handshakes much slower. Empty means the system default."},
     {"ssl_dh_params_file", encryption, TextType{&Config::ssl_dh_params_file, TextKind::path}, kGuardedReload,
      "Diffie-Hellman parameters (PEM) for TLS 1.2 clients that do not support elliptic curves.",
      "If empty, such clients are refused."},
@@ -858,8 +854,7 @@ constexpr Parameter kTable[] = {
      "value longer than crash recovery takes."},
     {"shutdown_grace", failover, seconds(&Config::shutdown_grace, 0ms, 24h), kReload,
      "How long pgbalancer waits for a primary that was shut down cleanly, as by a package update.",
-     "Clients wait meanwhile, so keep it below failover_hold_timeout. A primary that has crashed is replaced after "
-     "failover_confirm_time. 0 treats a shutdown like a crash. pgbalancer init writes 30s."},
+     "Clients wait meanwhile, so keep it below failover_hold_timeout. 0 treats a shutdown like a crash. pgbalancer init writes 30s."},
     {"failover_hold_timeout", failover, seconds(&Config::failover_hold_timeout, 0ms, kLongest), kReload,
      "How long a client waits for a primary before it gets an error.",
      "0 means no limit."},
@@ -881,8 +876,7 @@ constexpr Parameter kTable[] = {
      "If fewer standbys are available, commits wait only for those."},
     {"failover_require_stop", failover, BoolType{&Config::failover_require_stop}, kReload,
      "Makes a failover wait until demote_command has stopped an old primary that is still running.",
-     "The old primary is considered running if a standby still replicates from it. When off, a standby is promoted even if "
-     "demote_command is unset or fails. A forced promotion ignores this parameter."},
+     "The old primary is considered running if a standby still replicates from it. A forced promotion ignores this parameter."},
     {"failover_require_writable", failover, BoolType{&Config::failover_require_writable}, kReload,
      "Keeps a failover from promoting a standby on which clients could not commit.",
      "This concerns two servers with synchronous replication: the promoted standby would have no synchronous standby. "
@@ -943,7 +937,7 @@ constexpr Parameter kTable[] = {
     {"switchover_drain_timeout", failover, seconds(&Config::switchover_drain_timeout, 0ms, 1h), kReload,
      "How long a switchover or server restart waits for open transactions to end.",
      "If a transaction stays open longer, the switchover or restart is canceled, unless you give --terminate. With --force, a restart is "
-     "not canceled. New transactions wait only after the older ones have ended."},
+     "not canceled."},
     {"recovery_command", failover, TextType{&Config::recovery_command, TextKind::command}, kGuardedReload,
      "Command that turns a server into a standby of the current primary and starts it.",
      "%d %h %p %D are the server's node number, host, port and data directory. %m %H %r %R give these four values for the primary. %A "
@@ -1006,8 +1000,7 @@ constexpr Parameter kTable[] = {
      "It must be the port of pgbalancer-member.socket on every machine."},
     {"guard_primary", watchdog, BoolType{&Config::guard_primary}, kGuardedReload,
      "Lets this member's own server run as a primary only while the members agree that it is the primary.",
-     "The own server is the node whose backend_memberN names this member. pgbalancer init --cluster turns this on. "
-     "See 'Guarding the primary' in FAILOVER.md."},
+     "The own server is the node whose backend_memberN names this member. See 'Guarding the primary' in FAILOVER.md."},
     {"wd_priority", watchdog, IntType{&Config::wd_priority, 0, 1000}, kReload,
      "Default for wd_priorityN, the priority in leader elections."},
     {"wd_election_timeout", watchdog, milliseconds(&Config::wd_election_timeout, 200ms, 10s), kRestart,
@@ -1057,8 +1050,7 @@ constexpr Parameter kTable[] = {
     {"wd_priority", peers, IntType{&PeerConfig::priority, 0, 1000}, kReload,
      "Priority of pgbalancer N in leader elections; a higher value is preferred."},
     {"wd_witness", peers, BoolType{&PeerConfig::witness}, kRestart,
-     "Makes pgbalancer N a witness, which votes but serves no clients and never holds the virtual address.",
-     "Two pgbalancers and a witness keep their quorum if one of the three fails."},
+     "Makes pgbalancer N a witness, which votes but serves no clients and never holds the virtual address."},
 
     // --- REST API ---
     {"enable_rest_api", rest_api, BoolType{&Config::enable_rest_api}, kRestart,
@@ -1101,8 +1093,7 @@ constexpr Parameter kTable[] = {
      "How long a token is valid."},
     {"rest_api_users_file", rest_api, TextType{&Config::rest_api_users_file, TextKind::path}, kGuardedReload,
      "File with the REST API users, one name:role:verifier per line.",
-     "The role is viewer, operator or admin. The verifier uses SCRAM-SHA-256. With use_watchdog, a change by request applies to all "
-     "members, for users and for keys."},
+     "The role is viewer, operator or admin. The verifier uses SCRAM-SHA-256."},
     {"rest_api_keys_file", rest_api, TextType{&Config::rest_api_keys_file, TextKind::path}, kGuardedReload,
      "File with the API keys, one name:role:hash per line, as written by `bctl apikey create`."},
     {"rest_api_local_changes", rest_api, choice<&Config::rest_api_local_changes>(kLocalChanges), kGuardedReload,
