@@ -900,7 +900,7 @@ constexpr Parameter kTable[] = {
      "Keeps WAL for each node in a replication slot, which follows promotions.",
      "A server gets slots only if its max_slot_wal_keep_size sets a limit. cluster_admin_user must be a superuser. "
      "The parameter has no effect with backend_discovery."},
-    {"server_parameters", failover, TextType{&Config::server_parameters, TextKind::command}, kGuardedReload,
+    {"server_parameters", failover, TextType{&Config::server_parameters, TextKind::secret}, kGuardedReload,
      "PostgreSQL's parameters that every server gets with ALTER SYSTEM, as a JSON object of strings.",
      "'bctl parameters set' and 'bctl parameters reset' change this parameter, after PostgreSQL has checked the values."},
     {"standby_cluster", failover, TextType{&Config::standby_cluster, TextKind::items}, kGuardedReload,

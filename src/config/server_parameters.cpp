@@ -50,6 +50,10 @@ bool ends_replication(std::string_view name, const std::string &value) {
 } // namespace
 
 std::string why_not_settable(std::string_view name, const ServerValue &value) {
+    if (std::ranges::count(name, '.') > 1) {
+        return fmt::format("PostgreSQL's files cannot hold \"{}\", which has several dots; use ALTER DATABASE",
+                           printable(name));
+    }
     if (!is_parameter_name(name)) {
         return fmt::format("unrecognized configuration parameter \"{}\"", printable(name));
     }
@@ -81,6 +85,11 @@ bool is_guarded_server_parameter(std::string_view name) {
                                              "init",     "start_proc", "abbreviations"};
     return name != "search_path" &&
            std::ranges::any_of(kEndings, [name](std::string_view ending) { return name.ends_with(ending); });
+}
+
+bool is_secret_name(std::string_view name) {
+    constexpr std::string_view kEndings[] = {"password", "passwd", "passphrase", "secret", "token", "key", "salt"};
+    return std::ranges::any_of(kEndings, [name](std::string_view ending) { return name.ends_with(ending); });
 }
 
 Result<ServerParameters> parse_server_parameters(std::string_view text) {

@@ -1,54 +1,29 @@
 #include "failover/operations/parameter_restart.h"
 
-#include "common/log.h"
-#include "config/config_reader.h"
-
 #include <algorithm>
 #include <fmt/format.h>
 
 namespace pgbalancer {
-
-namespace {
-
-// pgbalancer-server knows this name, and the comment on a line.
-constexpr std::string_view kFormerValuesFile = "pgbalancer.former";
-constexpr std::string_view kWasNotSet = " # was not set";
-
-} // namespace
 
 PendingValues::PendingValues(RunningOperation &op, int node) : op_(op), node_(node) {
     if (op.config.server_parameters.empty()) {
         return;
     }
     const ParameterServers servers(op);
-    const ParameterServer *server = servers.find(node);
-    for (const auto &[name, value] : server_parameters(op.config)) {
-        const ParameterOnServer setting =
-            server != nullptr && server->is_usable() ? server->setting(name) : ParameterOnServer();
-        if (setting.waits_for_restart()) {
-            former_[name] = setting.is_from_entry ? ServerValue(setting.value) : std::nullopt;
-            lines_ += fmt::format("{}{} = {}{}", lines_.empty() ? "" : "\n", name, conf_quoted(setting.value),
-                                  setting.is_from_entry ? "" : kWasNotSet);
+    if (const ParameterServer *server = servers.find(node); server != nullptr && server->is_usable()) {
+        for (const auto &[name, value] : server_parameters(op.config)) {
+            if (const ParameterOnServer setting = server->setting(name); setting.waits_for_restart()) {
+                former_[name] = setting.is_from_entry ? ServerValue(setting.value) : std::nullopt;
+            }
         }
     }
 }
 
-void PendingValues::leave_former_values() {
-    if (empty()) {
-        return;
-    }
-    // With these options, COPY neither quotes nor escapes a line.
-    const auto directory = op_.query_row(node_, "SELECT current_setting('data_directory')");
-    const Status written =
-        !directory
-            ? directory.error()
-            : op_.execute(node_, fmt::format("COPY (SELECT regexp_split_to_table({}, chr(10))) TO {} (FORMAT "
-                                             "csv, DELIMITER E'\\x01', QUOTE E'\\x02')",
-                                             sql_literal(lines_),
-                                             sql_literal(fmt::format("{}/{}", directory->front(), kFormerValuesFile))));
-    if (!written) {
-        log_at(LogLevel::warning, "could not save the parameters' former values: {}", written.error().message);
-    }
+// The parameters for TLS need no restart, but a start fails without their files.
+bool PendingValues::may_cause(std::string_view error) const {
+    const auto mentions = [error](std::string_view word) { return error.find(word) != std::string_view::npos; };
+    return !empty() && (!mentions("pg_hba.conf") || former_.contains("hba_file")) && !mentions("ssl_") &&
+           !mentions("certificate") && !mentions("private key");
 }
 
 std::string PendingValues::take_back() {
@@ -67,6 +42,7 @@ std::string PendingValues::take_back() {
     ParameterServers servers(op_);
     servers.apply(stored);
     std::vector<std::string> left;
+    std::vector<std::string> restarted; // these already run with a value that is taken back
     for (const ParameterServer &server : servers.all()) {
         const auto has_former = [&](const auto &former) {
             const auto &[name, value] = former;
@@ -74,13 +50,17 @@ std::string PendingValues::take_back() {
         };
         if (!server.is_usable() || !std::ranges::all_of(former_, has_former)) {
             left.push_back(fmt::format("node {}", op_.backend(server.node).id));
+        } else if (std::ranges::any_of(
+                       former_, [&](const auto &one) { return server.setting(one.first).waits_for_restart(); })) {
+            restarted.push_back(fmt::format("node {}", op_.backend(server.node).id));
         }
     }
     const ParameterServer *own = servers.find(node_);
     const bool is_down = own != nullptr && !own->absence.empty();
-    return fmt::format("; the change of {} was taken back on every server{}{}{}", names, left.empty() ? "" : " except ",
-                       fmt::join(left, ", "),
-                       is_down ? fmt::format("; there, append {} to postgresql.auto.conf", kFormerValuesFile) : "");
+    return fmt::format("; the change of {} was taken back on every server{}{}{}{}{}", names,
+                       left.empty() ? "" : " except ", fmt::join(left, ", "),
+                       is_down ? fmt::format("; there, append {} to postgresql.auto.conf", kFormerValuesFile) : "",
+                       restarted.empty() ? "" : "; another restart is needed for ", fmt::join(restarted, ", "));
 }
 
 } // namespace pgbalancer

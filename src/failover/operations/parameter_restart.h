@@ -1,4 +1,5 @@
-// parameter_restart.h: takes stored parameters back if a server cannot start with them. Runs in a restart's process.
+// parameter_restart.h: takes stored parameters back if a server cannot start with them. Runs in a restart or
+// switchover.
 #pragma once
 
 #include "failover/operations/parameter_servers.h"
@@ -15,11 +16,10 @@ class PendingValues {
 
     bool empty() const { return former_.empty(); }
 
-    // No statement reaches a server that does not start. So this writes the values in force to a file in its data
-    // directory, which pgbalancer-server applies if the start fails.
-    void leave_former_values();
+    // Returns false if there are no values, or if the error of a start has another cause.
+    bool may_cause(std::string_view error) const;
 
-    // Stores the former values again, and gives them to every server that answers. Returns the end of the restart's
+    // Stores the former values again, and gives them to every server that answers. Returns the end of the operation's
     // outcome, which begins with "; ".
     std::string take_back();
 
@@ -27,7 +27,6 @@ class PendingValues {
     RunningOperation &op_;
     const int node_;
     ServerParameters former_; // a reset if postgresql.auto.conf did not set the value in force
-    std::string lines_;
 };
 
 } // namespace pgbalancer

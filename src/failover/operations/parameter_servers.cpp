@@ -59,8 +59,9 @@ std::string why_not_read(const RunningOperation &op, int node) {
         running.kind == OperationKind::recovery && running.node == node) {
         return "it is being recovered";
     }
-    // A restart has just seen its own server, which the health checks may still find down.
-    const bool is_restarted = op.operation.kind == OperationKind::restart && op.operation.node == node;
+    // The health checks may still find a server down that the operation has just started.
+    const bool is_restarted = (op.operation.kind == OperationKind::restart && op.operation.node == node) ||
+                              (op.operation.kind == OperationKind::switchover && op.operation.old_primary == node);
     return op.snapshot(node).status == NodeStatus::down && !is_restarted ? "it is down" : "";
 }
 
@@ -73,7 +74,8 @@ ParameterOnServer ParameterServer::setting(std::string_view name) const {
 
 // ---- Reading ----
 
-ParameterServers::ParameterServers(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
+ParameterServers::ParameterServers(RunningOperation &op)
+    : op_(op), primary_(op.shared.primary_node() >= 0 ? op.shared.primary_node() : op.operation.old_primary) {
     for (int node = 0; node < op.node_count(); node++) {
         if (!op.backend(node).removed && !op.snapshot(node).many_servers) {
             servers_.push_back({.node = node, .absence = why_not_read(op, node)});
@@ -266,7 +268,64 @@ Status ParameterServers::load_libraries(const std::string &name, const std::stri
     return Ok{};
 }
 
+Status ParameterServers::check_tls_files(const ParameterServer &server, const ServerParameters &values) {
+    const auto coming = [&](const char *name) {
+        const auto found = values.find(name);
+        return found == values.end() ? server.setting(name).in_files()
+                                     : found->second.value_or(server.setting(name).without_entry());
+    };
+    const std::string ssl = lower_case(coming("ssl"));
+    if (ssl != "on" && ssl.find_first_of("ty1") != 0) {
+        return Ok{};
+    }
+    for (const char *name : {"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file"}) {
+        const std::string path = coming(name);
+        const auto begins = "SELECT position('-----BEGIN' IN pg_read_binary_file({}, 0, 1000000, true)) > 0";
+        const auto row = op_.query_row(server.node, fmt::format(fmt::runtime(begins), sql_literal(path)));
+        if (!path.empty() && (!row || row->front() != "t")) {
+            return make_error("{}: {} \"{}\" is no readable PEM file", op_.name(server.node), name, path);
+        }
+    }
+    // The rule of PostgreSQL's check_ssl_key_file_permissions(). The path goes to the shell as input, not as a word.
+    const Status is_private = op_.execute(
+        server.node,
+        fmt::format("COPY (SELECT {}) TO PROGRAM {}", sql_literal(coming("ssl_key_file")),
+                    sql_literal("read -r key; ! find -L \"$key\" -perm /037 -o ! -user 0 -perm /077 | grep -q .")));
+    return is_private ? Status(Ok{})
+                      : make_error("{}: private key file \"{}\" has group or world access", op_.name(server.node),
+                                   coming("ssl_key_file"));
+}
+
+Status ParameterServers::check_tls_files(const ServerParameters &values) {
+    for (const ParameterServer &server : servers_) {
+        if (Status usable = server.is_usable() ? check_tls_files(server, values) : Ok{}; !usable) {
+            return usable;
+        }
+    }
+    return Ok{};
+}
+
 // ---- Writing ----
+
+void ParameterServers::leave_former_values(const ParameterServer &server, const ServerParameters &stored) {
+    std::string lines;
+    for (const auto &[name, value] : stored) {
+        if (const ParameterOnServer setting = server.setting(name); setting.waits_for_restart()) {
+            lines += fmt::format("{} = {}{}\n", name, conf_quoted(setting.value),
+                                 setting.is_from_entry ? "" : " # was not set"); // pgbalancer-server knows this comment
+        }
+    }
+    const std::string path = fmt::format("{}/{}", server.setting("data_directory").value, kFormerValuesFile);
+    // With these options, COPY neither quotes nor escapes a line.
+    const Status written = op_.execute(
+        server.node,
+        fmt::format("COPY (SELECT line FROM regexp_split_to_table({}, chr(10)) line WHERE line <> '') TO {} "
+                    "(FORMAT csv, DELIMITER E'\\x01', QUOTE E'\\x02')",
+                    sql_literal(lines), sql_literal(path)));
+    if (!written) {
+        log_at(LogLevel::warning, "could not save the parameters' former values: {}", written.error().message);
+    }
+}
 
 Status ParameterServers::write(const ParameterServer &server, const std::string &name, const ServerValue &entry) {
     const auto statement = entry_statement(name, entry);
@@ -300,6 +359,7 @@ bool ParameterServers::apply_to(ParameterServer &server, const ServerParameters 
             continue;
         }
         Status written = entry ? load_libraries(name, *entry) : Ok{};
+        written = written && name.starts_with("ssl") ? check_tls_files(server, stored) : written;
         written = written ? write(server, name, entry) : written;
         if (!written) {
             server.errors[name] = written.error().message;
@@ -312,20 +372,25 @@ bool ParameterServers::apply_to(ParameterServer &server, const ServerParameters 
     return has_written;
 }
 
-bool ParameterServers::apply(const ServerParameters &stored, bool was_interrupted) {
-    bool has_written = false;
+void ParameterServers::apply(const ServerParameters &stored, bool was_interrupted) {
+    std::vector<int> changed;
     for (ParameterServer &server : servers_) {
-        const bool is_changed = server.is_usable() && apply_to(server, stored);
-        if (is_changed || (server.is_usable() && was_interrupted && server.may_lack_reload)) {
+        if (server.is_usable() && (apply_to(server, stored) || (was_interrupted && server.may_lack_reload))) {
             const Status reloaded = reload_and_await(op_, server.node);
             server.absence = reloaded ? "" : reloaded.error().message;
+            changed.push_back(server.node);
         }
-        has_written = has_written || is_changed;
     }
-    if (has_written) {
+    if (!changed.empty()) {
         read();
     }
-    return has_written;
+    for (const int node : changed) {
+        const ParameterServer &server = *find(node);
+        const auto needs_restart = [&](const auto &one) { return server.setting(one.first).needs_restart; };
+        if (server.is_usable() && std::ranges::any_of(stored, needs_restart)) {
+            leave_former_values(server, stored);
+        }
+    }
 }
 
 // The postmaster reads the files before it signals its children, so a new time in this session proves that it has.

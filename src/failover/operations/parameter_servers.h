@@ -12,6 +12,10 @@
 
 namespace pgbalancer {
 
+// No statement reaches a server that does not start. So while stored values wait for a restart, this file in the data
+// directory has the values in force. pgbalancer-server applies them if a start fails.
+inline constexpr std::string_view kFormerValuesFile = "pgbalancer.former";
+
 struct ParameterServer {
     int node = -1;
     std::string absence = {};  // why the server was not read, such as "it is down"
@@ -48,10 +52,12 @@ class ParameterServers {
     // Has PostgreSQL check the value: writes the entry on the primary, and puts the former entry back at once. Call it
     // only without an obstacle(). The error has PostgreSQL's message.
     Status try_value(const std::string &name, const ServerValue &value);
+    // Fails if these values would turn TLS on without a usable file, on any server. That server could not start again.
+    Status check_tls_files(const ServerParameters &values);
 
     // Writes the entries that differ, reloads those servers, and reads all servers again. With `was_interrupted`, also
-    // reloads a server that may lack the reload of an earlier call. Returns true if an entry was written.
-    bool apply(const ServerParameters &stored, bool was_interrupted = false);
+    // reloads a server that may lack the reload of an earlier call.
+    void apply(const ServerParameters &stored, bool was_interrupted = false);
 
   private:
     void read();
@@ -62,6 +68,8 @@ class ParameterServers {
              const std::function<void(ParameterServer &, const std::vector<std::string> &)> &on_row);
     Status write(const ParameterServer &server, const std::string &name, const ServerValue &entry);
     Status load_libraries(const std::string &name, const std::string &value);
+    Status check_tls_files(const ParameterServer &server, const ServerParameters &values);
+    void leave_former_values(const ParameterServer &server, const ServerParameters &stored);
     bool apply_to(ParameterServer &server, const ServerParameters &stored);
 
     RunningOperation &op_;

@@ -38,7 +38,7 @@ ParameterState state_of_stored(const ParameterServer &server, const std::string 
         return {"held", fmt::format("a standby needs {} until the primary runs with less{}", setting.needed,
                                     setting.waits_for_restart() ? "; it gets that value with a restart" : "")};
     }
-    return {};
+    return {"ok", stored && setting.source.empty() ? std::string(kValueNotChecked) : ""};
 }
 
 ParameterState state_on_server(const ParameterServers &servers, const ParameterServer &server, const std::string &name,
@@ -49,7 +49,8 @@ ParameterState state_on_server(const ParameterServers &servers, const ParameterS
     const ParameterOnServer setting = server.setting(name);
     const auto wanted = stored.find(name);
     if (wanted != stored.end()) {
-        if (ParameterState state = state_of_stored(server, name, wanted->second); state.word != "ok") {
+        if (ParameterState state = state_of_stored(server, name, wanted->second);
+            state.word != "ok" || !state.detail.empty()) {
             return state;
         }
     }
@@ -152,6 +153,10 @@ class ParameterWork {
     // Returns the values that PostgreSQL accepts, and notes the others in refused_.
     ServerParameters accepted(ParameterServers &servers, const Json &values, bool all_or_nothing) {
         ServerParameters good;
+        ServerParameters coming = stored_;
+        for (const char *name : values.names()) {
+            coming[name] = values.member(name).string();
+        }
         for (const char *name : values.names()) {
             const ServerValue value(values.member(name).string());
             std::string why = why_not_settable(name, value);
@@ -159,6 +164,10 @@ class ParameterWork {
             if (why.empty() && (value || !stored_.contains(name))) {
                 const Status tried = op_.reporter.must_stop() ? Error{kStoppedEarly} : servers.try_value(name, value);
                 why = tried ? "" : tried.error().message;
+            }
+            if (why.empty() && std::string_view(name).starts_with("ssl")) {
+                const Status usable = servers.check_tls_files(coming);
+                why = usable ? "" : usable.error().message;
             }
             if (why.empty()) {
                 good[name] = value;

@@ -124,13 +124,12 @@ class Restart {
   private:
     // Returns true if pgbalancer or restart_command has refused to stop the server because of its parameters.
     static bool blames_parameters(std::string_view why) {
-        return why.find("the server would not start") != std::string_view::npos &&
-               why.find("pg_hba.conf") == std::string_view::npos;
+        return why.find("the server would not start") != std::string_view::npos;
     }
 
     // Stored values that one server cannot start with must not wait in the files of the others.
     int fail(const std::string &why, bool cannot_start) {
-        const std::string remark = cannot_start && !pending_.empty() ? pending_.take_back() : "";
+        const std::string remark = cannot_start && pending_.may_cause(why) ? pending_.take_back() : "";
         constexpr size_t kRoom = decltype(Operation::message)::kMaxBytes;
         return op_.reporter.fail(remark.empty() ? why
                                                 : shortened(why, kRoom - std::min(remark.size(), kRoom / 2)) + remark);
@@ -145,7 +144,6 @@ class Restart {
                 return paused;
             }
         }
-        pending_.leave_former_values();
         (void)op_.execute(node_, "CHECKPOINT", op_.config.failover_command_timeout);
         if (writes_wal) {
             limit_senders_at_shutdown(op_, node_);
@@ -245,6 +243,11 @@ class Restart {
                                     .text = op_.config.restart_command,
                                     .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
                                     .timeout = op_.restart.timeout});
+        if (!ended && start_time_.empty() && ended.error().message.find("did not start") != std::string::npos &&
+            query_state(kStatementTime)) {
+            return op_.reporter.fail(
+                fmt::format("{}; the server runs with the former values of its parameters", ended.error().message));
+        }
         if (!ended) {
             return fail(ended.error().message,
                         blames_parameters(ended.error().message) || (!pending_.empty() && was_stopped()));

@@ -2,6 +2,7 @@
 //
 // After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
 // the leader.
+#include "failover/operations/parameter_restart.h"
 #include "failover/operations/steps.h"
 
 #include "common/log.h"
@@ -28,7 +29,7 @@ class Switchover {
   public:
     Switchover(RunningOperation &op, const Succession &succession)
         : op_(op), primary_(op.operation.old_primary), successor_(succession.successor), warnings_(succession.warnings),
-          demotion_(op, primary_, successor_), drain_(op, primary_, op.terminate) {}
+          demotion_(op, primary_, successor_), drain_(op, primary_, op.terminate), pending_(op, primary_) {}
 
     int run() {
         op_.reporter.progress(10, "preparing " + op_.name(successor_));
@@ -272,7 +273,9 @@ class Switchover {
         } else if (op_.hands_over) {
             outcome += fmt::format("; {} {}", op_.name(primary_), kStartsAsStandby);
         } else if (Status started = demotion_.start(); !started) {
-            outcome += "; " + started.error().message;
+            const std::string &why = started.error().message;
+            const bool blames_values = why.find("did not start") != std::string::npos && pending_.may_cause(why);
+            outcome += fmt::format("; {}{}", why, blames_values ? pending_.take_back() : "");
         }
         if (!problems_of_followers_.empty()) {
             outcome += "; " + problems_of_followers_;
@@ -288,6 +291,7 @@ class Switchover {
     std::string warnings_;
     Demotion demotion_;
     TransactionDrain drain_;
+    PendingValues pending_;
     size_t terminated_reads_ = 0; // on the successor
     std::string problems_of_followers_;
 };

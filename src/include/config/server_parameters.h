@@ -31,4 +31,10 @@ std::string why_not_settable(std::string_view name, const ServerValue &value);
 // Returns true if the parameter names a program, a library or a file. Only an authenticated caller may change it.
 bool is_guarded_server_parameter(std::string_view name);
 
+// Returns true if the name suggests a secret, which no response shows.
+bool is_secret_name(std::string_view name);
+
+// The listing's remark for a name with a dot that PostgreSQL does not know.
+inline constexpr std::string_view kValueNotChecked = "not checked, because no loaded library has this parameter";
+
 } // namespace pgbalancer

@@ -27,13 +27,11 @@ int status_for_parameters(AnswerCode code) {
 // A command may hold a password, so only an administrator sees its text. Nobody sees a password.
 void mask_parameter(Json &row, Viewer viewer) {
     const std::string name(row.member("name").string().value_or(""));
-    const bool is_secret = name.ends_with("conninfo") || name.ends_with("password") || name.ends_with("secret") ||
-                           name.ends_with("key") || name.ends_with("token") ||
-                           (viewer != Viewer::administrator && name.ends_with("command"));
+    const bool is_secret = is_secret_name(name) || (viewer != Viewer::administrator && name.ends_with("command"));
     for (const char *field : {"stored", "value", "detail"}) {
         const std::string text(row.member(field).string().value_or(""));
         const bool has_value = std::string_view(field) != "detail" || row.member("state").string() == "pending_restart";
-        if (!text.empty() && has_value && (is_secret || (viewer != Viewer::administrator && contains_password(text)))) {
+        if (!text.empty() && has_value && (is_secret || contains_password(text))) {
             row.set(field, kMask);
         }
     }
@@ -106,6 +104,9 @@ std::string change_summary(const Json &rows) {
     for (const Json &row : rows.elements()) {
         const std::string_view state = row.member("state").string().value_or("");
         names[state].emplace(row.member("name").string().value_or(""));
+        if (row.member("detail").string() == kValueNotChecked) {
+            names[kValueNotChecked].emplace(row.member("name").string().value_or(""));
+        }
         if (state == "unknown" || (state == "differs" && !row.member("detail").is_null())) {
             lacking.insert(row.member("node_id").integer().value_or(-1));
         }
@@ -114,6 +115,10 @@ std::string change_summary(const Json &rows) {
                                        : fmt::format("the change is stored, but has not reached node {} yet; see "
                                                      "\"bctl parameters\"",
                                                      fmt::join(lacking, ", node "));
+    if (names.contains(kValueNotChecked)) {
+        text += fmt::format("; PostgreSQL cannot check {} without a library that has it",
+                            fmt::join(names[kValueNotChecked], ", "));
+    }
     if (names.contains("pending_restart")) {
         text += fmt::format("; \"bctl nodes restart --all --if-pending\" puts {} into effect",
                             fmt::join(names["pending_restart"], ", "));

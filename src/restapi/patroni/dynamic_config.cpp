@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/passwords.h"
 #include "common/text.h"
+#include "config/server_parameters.h"
 #include "config/value_text.h"
 #include "restapi/patroni/patroni_api.h"
 #include "restapi/patroni/server_keys.h"
@@ -186,11 +187,9 @@ void warn_about_idle_keys(const Json &before, const Json &after, const std::stri
 
 // Whether to mask the key's value. The document has no fixed keys, so secrets and commands are recognized by suffix.
 bool is_hidden_key(std::string_view key, Viewer viewer) {
-    constexpr std::array<std::string_view, 7> kSecrets{"password", "passwd",     "passphrase", "secret",
-                                                       "token",    "secret_key", "access_key"};
     constexpr std::array<std::string_view, 4> kCommands{"command", "callbacks", "pre_promote", "before_stop"};
     const auto ends_key = [lower = lower_case(key)](std::string_view end) { return lower.ends_with(end); };
-    return std::ranges::any_of(kSecrets, ends_key) ||
+    return is_secret_name(lower_case(key)) ||
            (viewer != Viewer::administrator && std::ranges::any_of(kCommands, ends_key));
 }
 

@@ -6,6 +6,7 @@ import pytest
 
 from support.bctl import Bctl
 from support.moving_cluster import ADMIN, await_writes, end, installed, pid_in, restarting, status_of
+from support.ports import free_port
 from support.rest_client import RestClient
 from support.waiting import await_condition
 
@@ -57,7 +58,7 @@ def has_pending_restart(balancer) -> list[bool]:
 
 
 def test_values_stay_text_and_a_reset_restores_the_files(moving, guard, bctl):
-    balancer, before = guard(), files(moving)
+    balancer, before = guard(rest_api_patroni_port=(patroni_port := free_port())), files(moving)
     values = {
         "work_mem": "7MB",
         "log_line_prefix": "%m\t'); DROP TABLE written; -- \\ \"ä\" # $(false) ",
@@ -65,15 +66,19 @@ def test_values_stay_text_and_a_reset_restores_the_files(moving, guard, bctl):
         "my_app.tenant": "it's",
         "DateStyle": "ISO, DMY",
         "archive_command": "true hidden",
+        "app.api_key": "hidden",
+        "app.passwd": "hidden",
     }
     done = bctl(balancer, "parameters", "set", *(f"{name}={value}" for name, value in values.items()))
-    assert done.out == "every server has the change\n"
+    assert done.out.startswith("every server has the change; PostgreSQL cannot check app.api_key, app.passwd, my_app.tenant")
     del values["archive_command"]
     for name, value in values.items():
         assert shown(moving, name) == [value] * 3
     assert bctl(balancer, "parameters", "list", "work_mem").rows == [["work_mem", "7MB", str(n), "7MB", "ok", "-"] for n in range(3)]
     client = RestClient(balancer.rest_port)
     assert "hidden" not in client.get(PATH).text + client.get("/api/v1/config").text + balancer.log_text()
+    assert "hidden" not in RestClient(patroni_port).get("/config").text
+    assert bctl(balancer, "config", "get", "server_parameters").out == "********\n"
     bctl(balancer, "parameters", "list", "work_men", code=NOT_FOUND)
 
     moving.nodes[2].query("ALTER SYSTEM SET random_page_cost = 2")
@@ -99,6 +104,7 @@ def test_a_refused_request_changes_nothing(moving, guard, bctl):
         ("log_line_prefix", "a\nfsync = on", 400, "must not contain a newline"),
         ("log_line_prefix", ["a"], 400, "must be a string"),
         ("synchronous_standby_names", "*", 400, "use synchronous_mode"),
+        ("ssl", True, 400, 'ssl_cert_file "server.crt"'),
         ("hot_standby", False, 400, "cannot use standbys"),
         ("archive_command", "true", 403, "logged-in administrator"),
         ("shared_preload_libraries", None, 403, "logged-in administrator"),
@@ -106,6 +112,12 @@ def test_a_refused_request_changes_nothing(moving, guard, bctl):
         response = client.request("PATCH", PATH, {"temp_buffers": "9MB", name: value})
         assert (response.status, words in response.json["error"]) == (status, True), response.text
     assert "absent" in bctl(balancer, "parameters", "set", "session_preload_libraries=absent", code=USAGE).err
+
+    for server in moving.nodes:
+        for name in "server.crt", "server.key":
+            (server.data / name).write_text("-----BEGIN")
+            (server.data / name).chmod(0o644)
+    assert "group or world access" in bctl(balancer, "parameters", "set", "ssl=on", code=USAGE).err
 
     conf = moving.nodes[2].data / "postgresql.conf"
     text = conf.read_text()
@@ -235,3 +247,41 @@ def test_a_value_that_keeps_a_standby_from_starting_is_taken_back(moving, guard,
     assert [pid_in(server) != pid for server, pid in zip(moving.nodes, pids)] == [False, is_stopped, False]
     await_condition(lambda: files(moving) == [sorted([*lines, "work_mem = '7MB'"]) for lines in before], 30)
     await_condition(lambda: has_pending_restart(balancer) == [False] * 3, 30)
+
+
+def test_a_server_that_has_stopped_with_a_bad_value_can_be_started(moving, guard, settings, bctl):
+    balancer, before = guard(**settings), files(moving)
+    bctl(balancer, "parameters", "set", "shared_buffers=7TB")
+    end(moving.nodes[1])
+    end(moving.nodes[2])
+    await_condition(lambda: [status_of(balancer, node) for node in (1, 2)] == ["down"] * 2, 20)
+    bctl(balancer, "parameters", "reset", "shared_buffers")
+    assert "runs with the former values" in bctl(balancer, "nodes", "restart", "1", code=FAILED).err
+    bctl(balancer, "nodes", "recover", "2")
+    moving.await_roles("primary", "standby", "standby")
+    assert files(moving)[:2] == before[:2] and not any("7TB" in line for line in files(moving)[2])
+
+
+def test_a_switchover_takes_back_a_value_with_which_the_old_primary_does_not_start(moving, guard, settings, bctl):
+    """The check before the stop does not try huge pages. The machine must have less than 1 GB of them."""
+    balancer = guard(**settings)
+    bctl(balancer, "parameters", "set", "huge_pages=on", "shared_buffers=1GB")
+    assert "was taken back on every server" in bctl(balancer, "switchover", "1").out
+    moving.await_roles("standby", "primary", "standby")
+    await_condition(lambda: status_of(balancer, 0) == "up", 20)
+    assert not any("huge_pages = 'on'" in lines for lines in files(moving))
+
+
+def test_a_value_that_is_taken_back_names_the_servers_that_run_with_it(moving, guard, settings, bctl):
+    balancer = guard(**settings)
+    bctl(balancer, "parameters", "set", "shared_buffers=20MB")
+    bctl(balancer, "nodes", "restart", "1")
+    bctl(balancer, "parameters", "set", "shared_preload_libraries=absent")
+    assert "another restart is needed for node 1" in bctl(balancer, "nodes", "restart", "2", code=FAILED).err
+
+
+def test_a_missing_certificate_takes_no_other_value_back(moving, guard, settings, bctl):
+    balancer = guard(**settings)
+    bctl(balancer, "parameters", "set", "shared_buffers=20MB")
+    moving.nodes[1].query("ALTER SYSTEM SET ssl = on")
+    assert "ssl_cert_file" in bctl(balancer, "nodes", "restart", "1", code=FAILED).err and "20MB" in stored(balancer)
