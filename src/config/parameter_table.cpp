@@ -909,7 +909,8 @@ constexpr Parameter kTable[] = {
      "'bctl site follow' and 'bctl site take-over' change this parameter."},
     {"standby_cluster_slot", failover, TextType{&Config::standby_cluster_slot, TextKind::plain}, kReload,
      "The replication slot at the other site through which the standby leader streams.",
-     "If empty, use_slots chooses the name pgbalancer_site. pgbalancer creates the slot if it is missing."},
+     "If empty, the name is pgbalancer_site, but no slot is used unless that site sets max_slot_wal_keep_size. pgbalancer creates the "
+     "slot if it is missing."},
     {"standby_cluster_max_lag", failover, seconds(&Config::standby_cluster_max_lag, 0ms, kLongest), kReload,
      "A node of a standby cluster serves no reads while it lags behind the other site by more than this time.",
      "0 means no limit."},
@@ -922,7 +923,7 @@ constexpr Parameter kTable[] = {
      "If empty, pgbalancer changes primary_conninfo through SQL. %d %h %p %D are the standby's node number, host, port and data "
      "directory. %m %H %r %R give these four values for the new primary. %P %N %S are the old primary's number, host and port."},
     {"event_command", failover, TextType{&Config::event_command, TextKind::command}, kGuardedReload,
-     "Command that runs after a failover, a switchover, and the loss or return of a node.",
+     "Command that runs after a failover, switchover, takeover or follow, and the loss or return of a node.",
      "It has no placeholders, but gets PGBALANCER_EVENT, PGBALANCER_EVENT_MESSAGE and the nodes in its environment. Nothing waits for "
      "the command. It is ended after failover_command_timeout."},
     {"failover_command_timeout", failover, seconds(&Config::failover_command_timeout, 1000ms, 24h), kReload,
