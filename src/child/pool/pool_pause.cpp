@@ -106,7 +106,8 @@ void Pools::refresh_hold() {
         set_stalled(false); // the next check of the stall finds which sessions may still pass
     }
     const bool has_database_changed = change.is_new_order && refresh_database_holds();
-    if (((change.begun & kHoldFailover) != 0 || change.is_cut_off) && primary_ >= 0) {
+    // A standby leader commits nothing, and its transactions survive a takeover.
+    if ((((change.begun & kHoldFailover) != 0 && !has_standby_leader_) || change.is_cut_off) && primary_ >= 0) {
         lose(primary_);
     }
     if ((change.begun & kHoldIsolated) != 0 || change.is_cut_off) {
@@ -206,7 +207,8 @@ void Pools::confirm_hold() {
             std::cmp_less(slot, slots_.slot_count()) ? slots_.at(static_cast<int>(slot)) : nullptr;
         uint64_t delayed = 0;
         if (server != nullptr && !is_pinned_and_idle(*server) && !server->is_shared()) {
-            const uint64_t of_node = server->node() == primary_ ? kNodeHolds : uint64_t{kHoldPause | kHoldSleep};
+            const uint64_t of_primary = has_standby_leader_ ? kNodeHolds & ~uint64_t{kHoldFailover} : kNodeHolds;
+            const uint64_t of_node = server->node() == primary_ ? of_primary : uint64_t{kHoldPause | kHoldSleep};
             delayed = server->pool().database_hold_ | (is_held(server->node()) ? of_node : 0);
             const bool awaits_probe =
                 server->session() != nullptr && (server->session()->pins() & kPinnedByCatalog) != 0;
