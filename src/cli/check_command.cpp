@@ -515,11 +515,9 @@ class ClusterCheck {
                 node_state(node).role = NodeRole::primary;
             }
         }
-        if (const std::string problem = other_site_problem(config_); !problem.empty()) {
-            warn("no primary of the other site accepts a replication connection from this machine, so the lag is known "
-                 "only from the standby leader, and less exactly" +
-                     problem,
-                 false);
+        const bool has_wal = cluster_.primary >= 0 && node_state(cluster_.primary).answers["slot_or_archive"] == "true";
+        if (const std::string problem = other_site_problem(config_, has_wal); !problem.empty()) {
+            warn(problem, false);
         }
     }
 

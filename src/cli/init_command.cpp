@@ -439,7 +439,9 @@ std::vector<ConfigSection> InitCommand::sections() const {
     if (existing_.config.backends.empty()) {
         sections.push_back(draft_sequences());
     }
-    if (options_.synchronous) {
+    const bool is_synchronous_copy = cluster_.site_link && cluster_.site_link->is_synchronous && wants_failover() &&
+                                     existing_.config.backends.empty();
+    if (options_.synchronous || is_synchronous_copy) {
         sections.push_back({.comment = "Commits wait for a standby, and only a standby with every commit is promoted.",
                             .settings = {{"synchronous_mode", "on"}}});
     }
@@ -642,6 +644,9 @@ void InitCommand::report_members() {
 // If no name is found although one is needed, check_operations() says what to set.
 void InitCommand::name_primary() {
     ServerInfo &primary = cluster_.members.front();
+    if (cluster_.site_link && primary.application_name == kStandbyLeaderName) {
+        primary.application_name.clear(); // that name belongs to whichever node leads
+    }
     if (!wants_failover() || cluster_.site_link || node_at(existing_.config, primary.address) != nullptr) {
         return;
     }
@@ -662,7 +667,7 @@ void InitCommand::report_failover() {
         for (const std::string &sentence : automatic_actions(config_)) {
             report_.add_done("", sentence);
         }
-        if (config_.synchronous_mode == SynchronousMode::off && !cluster_.site_link) {
+        if (config_.synchronous_mode == SynchronousMode::off) {
             report_.add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
         }
         if (!config_.use_slots) {

@@ -65,7 +65,10 @@ std::vector<std::string> failover_advice(const Config &config, const ConfigSourc
 std::vector<std::string> automatic_actions(const Config &config) {
     if (is_standby_cluster(config)) {
         return {"If the standby leader fails, another node streams from the other site in its place.",
-                "No node is promoted until you run \"bctl site take-over\". Then failover works as at any site."};
+                "No node is promoted until you run \"bctl site take-over\". Then failover works as at any site.",
+                config.synchronous_mode == SynchronousMode::off
+                    ? "After a takeover, commits wait for no standby."
+                    : "After a takeover, commits wait for a standby (synchronous_mode)."};
     }
     using Seconds = std::chrono::duration<double>;
     const uint64_t limit = config.failover_require_lag_below;

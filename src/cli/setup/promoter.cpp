@@ -149,6 +149,12 @@ std::vector<std::string> second_promoter_warnings(const Config &config, const Bl
             std::erase_if(records, [&](const RecordedPromoter &record) { return record.role == other.admin_role(); });
         }
     }
+    // The sites share their roles, and the pgbalancer of a standby cluster promotes nothing.
+    const auto site = primary.query("SELECT FROM pg_catalog.pg_stat_replication WHERE application_name IN "
+                                    "('standby_cluster', 'pgbalancer site')");
+    if (site && !site->empty()) {
+        return warnings;
+    }
     for (const RecordedPromoter &record : records) {
         warn(record.description(), "; if the other is gone for good, run \"pgbalancer init --take-over\"");
     }

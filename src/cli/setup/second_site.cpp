@@ -3,6 +3,7 @@
 #include "common/network.h"
 #include "common/text.h"
 #include "config/other_site.h"
+#include "failover/node_slots.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 
@@ -42,7 +43,8 @@ Result<SiteLink> read_site_link(const BlockingConnection &leader, const ServerIn
                                                       : host_and_port(info.source.host, info.source.port),
                   .slot = leaders_setting(leader, "primary_slot_name"),
                   .user = value("user"),
-                  .password = value("password")};
+                  .password = value("password"),
+                  .is_synchronous = !leaders_setting(leader, "synchronous_standby_names").empty()};
     if (const auto valid = parse_site_servers(link.servers); !valid) {
         return make_error("the standbys follow another site, but {}; name its servers with --standby-cluster",
                           valid.error().message);
@@ -54,7 +56,7 @@ ConfigSection draft_site_link(const ExistingConfig &existing, const SiteLink &li
     ConfigSection part{.comment =
                            "This is a standby cluster: it follows the primary among these servers of another site.",
                        .settings = {{"standby_cluster", link.servers}}};
-    if (!link.slot.empty()) {
+    if (!link.slot.empty() && link.slot != kSiteSlotName) {
         part.settings.emplace_back("standby_cluster_slot", link.slot);
     }
     if (!link.user.empty() && !existing.sets("replication_user")) {
@@ -73,9 +75,11 @@ bool is_at_other_site(std::string_view servers, const ServerAddress &server) {
            });
 }
 
-std::string other_site_problem(const Config &config) {
+std::string other_site_problem(const Config &config, bool has_slot_or_archive) {
     const ServerLogin login = replication_login(config);
-    std::string problems;
+    std::string problems =
+        "no primary of the other site accepts a replication connection from this machine, so the lag "
+        "is known only from the standby leader, and less exactly";
     for (const SiteServer &server : other_site(config)) {
         const NodeTarget target{.host = server.host,
                                 .port = server.port,
@@ -85,11 +89,18 @@ std::string other_site_problem(const Config &config) {
                                 .tls = plain_server_tls(config),
                                 .is_replication = true};
         const LoginAttempt attempt = log_in("", connect_options(target, target.password), kInitLoginTimeout);
-        // A replication connection takes only the simple protocol.
-        const LibpqResult mode(attempt.problem.empty() ? PQexec(attempt.connection.get(), "SHOW transaction_read_only")
-                                                       : nullptr);
-        if (mode && result_single_row(*mode) == std::vector<std::string>{"off"}) {
-            return {};
+        const auto has_value = [&attempt](const std::string &name, const char *value) {
+            // A replication connection takes only the simple protocol.
+            const LibpqResult shown(PQexec(attempt.connection.get(), ("SHOW " + name).c_str()));
+            return shown && result_single_row(*shown) == std::vector<std::string>{value};
+        };
+        if (attempt.problem.empty() && has_value("transaction_read_only", "off")) {
+            const bool keeps_wal = has_slot_or_archive || !config.standby_cluster_slot.empty() ||
+                                   !has_value("max_slot_wal_keep_size", "-1") || !has_value("wal_keep_size", "0");
+            return keeps_wal
+                       ? ""
+                       : "the other site keeps no WAL for this site, which may need a new copy after the link was "
+                         "down\n    set max_slot_wal_keep_size on all servers; pgbalancer then creates a slot there";
         }
         problems +=
             fmt::format("\n    {}: {}", host_and_port(server.host, server.port),

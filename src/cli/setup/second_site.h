@@ -17,6 +17,7 @@ struct SiteLink {
     std::string slot;
     std::string user;
     std::string password;
+    bool is_synchronous = false; // the leader has synchronous_standby_names, as a copy of a primary that has it
 };
 // `servers` is what the user has given, or empty.
 Result<SiteLink> read_site_link(const BlockingConnection &leader, const ServerInfo &info, const std::string &servers);
@@ -25,7 +26,8 @@ ConfigSection draft_site_link(const ExistingConfig &existing, const SiteLink &li
 // Whether `servers`, a value of standby_cluster, lists this server.
 bool is_at_other_site(std::string_view servers, const ServerAddress &server);
 
-// Returns why no server of the other site answers pgbalancer as a primary, or an empty string.
-std::string other_site_problem(const Config &config);
+// Returns a warning if no server of the other site answers pgbalancer as a primary, or if that primary keeps no WAL for
+// the standby leader. Otherwise returns an empty string.
+std::string other_site_problem(const Config &config, bool has_slot_or_archive);
 
 } // namespace pgbalancer

@@ -56,13 +56,17 @@ std::string why_not_followed(const ServerHistory &own, std::span<const OtherServ
                        shown.name(), shown.error);
 }
 
-std::string why_not_taken_over(std::span<const OtherServer> servers, const SiteServer *sender) {
+std::string why_not_taken_over(std::span<const OtherServer> servers, const SiteServer *sender, uint32_t timeline) {
     if (const OtherServer *primary = find_other_primary(servers)) {
         return fmt::format("the other site's primary {} still answers", primary->name());
     }
     for (const OtherServer &server : servers) {
         if (server.state == OtherServer::State::refuses) {
             return fmt::format("{} runs, and may be the other site's primary: {}", server.name(), server.error);
+        }
+        if (server.answers() && server.history.timeline > timeline) {
+            return fmt::format("{} follows a primary on timeline {}, which may be missing from standby_cluster",
+                               server.name(), server.history.timeline);
         }
     }
     const auto is_known_standby = [sender](const OtherServer &server) {

@@ -41,7 +41,7 @@ bool needs_rewind(const ServerHistory &node, const ServerHistory &primary);
 std::string why_not_followed(const ServerHistory &own, std::span<const OtherServer> servers);
 
 // Returns why this site must not take over unless it is forced to, or an empty text. `sender` is the server outside
-// this site from which the standby leader streams, or null.
-std::string why_not_taken_over(std::span<const OtherServer> servers, const SiteServer *sender);
+// this site from which the standby leader streams, or null. `timeline` is the latest that this site knows.
+std::string why_not_taken_over(std::span<const OtherServer> servers, const SiteServer *sender, uint32_t timeline);
 
 } // namespace pgbalancer

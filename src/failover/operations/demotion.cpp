@@ -369,6 +369,19 @@ Result<std::string> Demotion::stop_until_boot() {
     return std::string();
 }
 
+// Only one WAL file is read, so a record that began in the previous file is not recognised.
+bool wal_ends_with_shutdown(RunningOperation &op, int node, uint64_t end, const WalLayout &layout) {
+    if (end == 0 || layout.segment_bytes == 0 || layout.page_bytes == 0) {
+        return false;
+    }
+    const uint64_t in_file = (end - 1) % layout.segment_bytes + 1;
+    const uint64_t size = std::min(in_file, kEndBytes);
+    const auto bytes = op.query_row(
+        node, fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
+                          wal_file_before(end, layout), in_file - size, size));
+    return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, layout);
+}
+
 // Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
 // cannot come from an earlier shutdown, because an online checkpoint followed prepare().
 bool Demotion::successor_has_all_wal() {
@@ -378,17 +391,11 @@ bool Demotion::successor_has_all_wal() {
     const auto position =
         op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')");
     const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
-    if (end == 0 || end == examined_lsn_ || wal_.segment_bytes == 0 || wal_.page_bytes == 0) {
+    if (end == 0 || end == examined_lsn_) {
         return false;
     }
     examined_lsn_ = end;
-    // Only one WAL file is read, so a record that began in the previous file is not recognised.
-    const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
-    const uint64_t size = std::min(in_file, kEndBytes);
-    const auto bytes = op_.query_row(
-        successor_, fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
-                                wal_file_before(end, wal_), in_file - size, size));
-    return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, wal_);
+    return wal_ends_with_shutdown(op_, successor_, end, wal_);
 }
 
 // A login during a server restart may never be answered, so the first attempts use a short timeout.

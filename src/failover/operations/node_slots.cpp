@@ -261,7 +261,9 @@ SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_
     const auto surroundings = real_surroundings(context);
     RunningOperation op(context, *surroundings);
     const LogLevel error_level = previous == SlotRound::failed ? LogLevel::debug : LogLevel::warning;
-    SlotRound result = has_slots ? NodeSlots(op, error_level).run() : SlotRound::removed;
+    // A former primary may still have the other site's slot.
+    SlotRound result =
+        has_slots || is_standby_cluster(op.config) ? NodeSlots(op, error_level).run() : SlotRound::removed;
     if (const Status kept = has_slots ? keep_failover_slots(op) : Ok{}; !kept) {
         log_at(error_level, "use_slots: {}", kept.error().message);
         result = SlotRound::failed;

@@ -173,9 +173,7 @@ Status point_at_other_site(RunningOperation &op, int node) {
         ports += (ports.empty() ? "" : ",") + std::to_string(server.port);
     }
     const bool was_leader = points_at_other_site(op, node);
-    if (!was_leader) {
-        set_option(*options, "application_name", std::string(kStandbyLeaderName));
-    }
+    set_option(*options, "application_name", std::string(kStandbyLeaderName));
     set_option(*options, "hostaddr", "");
     set_option(*options, "host", hosts);
     set_option(*options, "port", ports);
@@ -247,21 +245,18 @@ Status keep_site_slot(RunningOperation &op, int leader) {
     if (wanted.empty() && !used.empty() && used != kSiteSlotName) {
         return Ok{}; // the operator has chosen that slot
     }
-    wanted = wanted.empty() && keeps_node_slots(op.config) ? kSiteSlotName : wanted;
+    wanted = wanted.empty() ? kSiteSlotName : wanted;
     if ((used == wanted && streams) || !points_at_other_site(op, leader)) {
         return Ok{};
     }
-    Result<std::string> usable = std::string();
-    if (!wanted.empty()) {
-        const std::vector<OtherServer> servers = survey_other_site(op);
-        const OtherServer *primary = find_other_primary(servers);
-        if (primary == nullptr ||
-            primary->history.system_identifier != op.shared.accepted_history().system_identifier ||
-            op.reporter.must_stop() || !op.leads()) {
-            return Ok{};
-        }
-        usable = provide_site_slot(op, static_cast<size_t>(primary - servers.data()), wanted, streams);
+    const std::vector<OtherServer> servers = survey_other_site(op);
+    const OtherServer *primary = find_other_primary(servers);
+    if (primary == nullptr || primary->history.system_identifier != op.shared.accepted_history().system_identifier ||
+        op.reporter.must_stop() || !op.leads()) {
+        return Ok{};
     }
+    const Result<std::string> usable =
+        provide_site_slot(op, static_cast<size_t>(primary - servers.data()), wanted, streams);
     const std::string name = usable ? *usable : ""; // a slot that cannot be created must not keep the leader waiting
     if (name != used && !op.reporter.must_stop() && op.leads()) {
         const Status set = set_slot(op, leader, name);

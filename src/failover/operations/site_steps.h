@@ -38,7 +38,7 @@ bool points_at_other_site(RunningOperation &op, int node);
 bool names_other_site(const Config &config, const std::string &conninfo);
 
 // Makes the node stream from the other site's primary, whichever server that is or becomes. Needs no contact with that
-// site. A node that already points there keeps its name and its slot. Any other gets its slot from the next round.
+// site. A node that already points there keeps its slot. Any other gets its slot from the next round.
 Status point_at_other_site(RunningOperation &op, int node);
 
 // Makes a standby leader stream from this one server, even if that is a standby.

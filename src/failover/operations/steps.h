@@ -72,6 +72,9 @@ struct WalLayout {
 // The name, in pg_wal, of the file that holds the byte before the position `end`.
 std::string wal_file_before(uint64_t end, const WalLayout &layout);
 
+// Returns true if the node's WAL record that ends at `end` is a shutdown checkpoint.
+bool wal_ends_with_shutdown(RunningOperation &op, int node, uint64_t end, const WalLayout &layout);
+
 // The last record that a primary writes in a clean shutdown is a checkpoint. A standby that has received this record
 // has all WAL, and can be promoted without asking the old primary.
 // Returns true if the record that ends at position `end` is a shutdown checkpoint. `bytes` is the WAL just before

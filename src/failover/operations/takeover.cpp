@@ -9,9 +9,11 @@
 #include "failover/operations/site_steps.h"
 #include "failover/operations/steps.h"
 #include "pgclient/server_queries.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <optional>
+#include <set>
 #include <tuple>
 
 namespace pgbalancer {
@@ -51,7 +53,8 @@ class Takeover {
         if (const std::string obstacle = op_.force ? "" : find_obstacle(); !obstacle.empty()) {
             return op_.reporter.fail(obstacle);
         }
-        const Status fetched = reached_.is_primary ? Ok{} : fetch_wal();
+        Status fetched = reached_.is_primary ? Ok{} : fetch_wal();
+        fetched = fetched ? check_end_of_wal() : fetched;
         if (!fetched || op_.reporter.must_stop() || !op_.reporter.await_permission(node_)) {
             if (was_redirected_ && is_standby_cluster(op_.config)) {
                 (void)point_at_other_site(op_, node_);
@@ -60,12 +63,13 @@ class Takeover {
         }
         op_.reporter.progress(50, "promoting " + op_.name(node_));
         const std::string of_slot = keep_wal_for_other_site();
+        const std::string of_lists = clear_foreign_standby_names();
         const Status left = leave_other_site();
         const auto timeout = op_.config.failover_command_timeout;
         if (Status promoted = left && !reached_.is_primary ? promote_over_sql(op_, node_, timeout) : left; !promoted) {
             return op_.reporter.fail(promoted.error().message);
         }
-        return finish(of_slot);
+        return finish(of_lists + of_slot);
     }
 
   private:
@@ -96,7 +100,8 @@ class Takeover {
 
     std::string find_obstacle() const {
         const std::optional<SiteServer> sender = find_sender();
-        if (const std::string why = why_not_taken_over(site_, sender ? &*sender : nullptr); !why.empty()) {
+        const uint32_t timeline = std::max(reached_.timeline, op_.shared.other_site_state().timeline);
+        if (const std::string why = why_not_taken_over(site_, sender ? &*sender : nullptr, timeline); !why.empty()) {
             return why + "; run \"bctl site follow\" at the other site first, or use --force to have two primaries";
         }
         const std::vector<Problem> problems = survey_conditions(op_, std::span(&node_, 1));
@@ -171,6 +176,56 @@ class Takeover {
         return Ok{};
     }
 
+    // If all listed servers are standbys, either the primary was demoted, or it is not listed. A replication connection
+    // cannot ask a standby for its source, but a demoted primary's last record is a shutdown checkpoint.
+    Status check_end_of_wal() {
+        const auto is_standby = [](const OtherServer &server) { return server.state == OtherServer::State::standby; };
+        if (reached_.is_primary || site_.empty() || !std::ranges::all_of(site_, is_standby)) {
+            return Ok{};
+        }
+        const auto sizes =
+            op_.query_row(node_, "SELECT wal_block_size, bytes_per_wal_segment FROM pg_catalog.pg_control_init()", 2);
+        has_all_wal_ = sizes && wal_ends_with_shutdown(op_, node_, reached_.lsn,
+                                                       {.timeline = reached_.timeline,
+                                                        .segment_bytes = number_or_zero<uint64_t>(sizes->back()),
+                                                        .page_bytes = number_or_zero<uint64_t>(sizes->front())});
+        if (has_all_wal_ || op_.force) {
+            return Ok{};
+        }
+        return Error{"standby_cluster lists only standbys, and their primary has not shut down cleanly, so it may be "
+                     "running; list it too with \"bctl site follow\", or use --force if it is stopped"};
+    }
+
+    // A copy of the other site's primary has that primary's synchronous_standby_names, and commits would wait for ever.
+    // synchronous_mode replaces the list by itself.
+    std::string clear_foreign_standby_names() {
+        if (op_.config.synchronous_mode != SynchronousMode::off) {
+            return {};
+        }
+        std::set<std::string> known;
+        for (const OwnServer &server : own_) {
+            known.insert(op_.backend(server.node).application_name);
+        }
+        const auto senders = op_.query(node_, "SELECT application_name FROM pg_catalog.pg_stat_replication WHERE state "
+                                              "<> 'startup'");
+        for (const auto &row : senders ? *senders : Rows()) {
+            known.insert(row.front());
+        }
+        std::string remark;
+        for (const OwnServer &server : own_) {
+            std::vector<std::string> others(known.begin(), known.end());
+            std::erase(others, op_.backend(server.node).application_name);
+            const auto list = server.answers ? op_.query_row(server.node, "SHOW synchronous_standby_names") : Error{};
+            if (list && !parse_synchronous_names(list->front()).is_met_by(others) &&
+                op_.execute(server.node, "ALTER SYSTEM SET synchronous_standby_names = ''") &&
+                reload_server(op_, server.node)) {
+                remark = "; synchronous_standby_names named standbys that this site lacks, and is now empty: for "
+                         "synchronous commits, turn synchronous_mode on";
+            }
+        }
+        return remark;
+    }
+
     // The slot begins at the leader's last restartpoint, from which the other site streams or is rewound.
     std::string keep_wal_for_other_site() {
         const auto limit = op_.query_row(node_, "SELECT pg_catalog.current_setting('max_slot_wal_keep_size')");
@@ -198,8 +253,7 @@ class Takeover {
         for (const OtherServer &server : site_) {
             known_lsn = std::max(known_lsn, server.history.lsn);
         }
-        const auto is_standby = [](const OtherServer &server) { return server.state == OtherServer::State::standby; };
-        if (!site_.empty() && std::ranges::all_of(site_, is_standby) && known_lsn <= reached_.lsn) {
+        if (has_all_wal_ && known_lsn <= reached_.lsn) {
             return "no WAL is missing";
         }
         const std::string missing = known_lsn > reached_.lsn
@@ -209,19 +263,18 @@ class Takeover {
                          "follow\" there";
     }
 
-    int finish(const std::string &of_slot) {
+    int finish(const std::string &remarks) {
         const std::string of_citus = update_citus_coordinator(op_, node_);
         const std::vector<int> others = followers(op_, node_);
         op_.reporter.promoted(node_);
         op_.reporter.progress(70, fmt::format("pointing the other standbys to {}", op_.name(node_)));
         std::string problems = follow(op_, others, node_, Cascading::kept);
-        // A copy of the other site's primary also has that primary's list.
         if (op_.config.synchronous_mode == SynchronousMode::off && lacks_standbys(op_, node_)) {
             problems += fmt::format("{}commits wait for the standbys in synchronous_standby_names: change that setting",
                                     problems.empty() ? "" : "; ");
         }
         return op_.reporter.succeed(fmt::format("{} is the primary; {}{}{}{}", op_.name(node_), describe_loss(),
-                                                problems.empty() ? "" : "; " + problems, of_citus, of_slot));
+                                                problems.empty() ? "" : "; " + problems, of_citus, remarks));
     }
 
     RunningOperation &op_;
@@ -230,6 +283,7 @@ class Takeover {
     int node_ = -1;
     ServerHistory reached_; // the WAL that the leader has
     bool was_redirected_ = false;
+    bool has_all_wal_ = false; // up to the shutdown of the other site's primary
 };
 
 } // namespace

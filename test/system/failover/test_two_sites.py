@@ -10,9 +10,9 @@ import pytest
 
 from support.moving_cluster import await_outcome, end, installed, slots
 from support.paths import postgres_program
-from support.synchronous_mode import await_holder
+from support.synchronous_mode import await_holder, listed
 from support.waiting import await_condition
-from support.writers import ROLLED_BACK, SCHEMA, Writers
+from support.writers import SCHEMA, Writers
 
 pytestmark = pytest.mark.pooler_only
 
@@ -108,7 +108,7 @@ def test_a_failover_at_the_other_site_is_followed(sites):
         end(a.nodes[0])
         assert await_outcome(a.balancer, "failover").startswith("succeeded")
         await_commits(writers)
-    await_senders(a.nodes[1], {"second_site": "pgbalancer_site"})
+    await_senders(a.nodes[1], {"standby_cluster": "pgbalancer_site"})
     b.await_roles("standby", "standby")
     await_rows(b.nodes[1], a.nodes[1])
     writers.check_books(b.nodes[1])
@@ -150,6 +150,7 @@ def test_the_leader_keeps_wal_for_a_follower_that_is_down(sites):
     sites.b.start(standby_cluster=sites.a.address)
     kept = "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'pgbalancer_node_1' AND xmin IS NOT NULL"
     await_condition(lambda: leader.query(kept), 30, "the follower uses its slot")
+    assert "no longer kept" not in sites.b.balancer.log_text()
     end(follower)
     sites.b.await_shown("standby_leader", "down")
     before = leader.query(kept)
@@ -164,6 +165,34 @@ def test_a_primary_that_refuses_pgbalancers_login_prevents_a_takeover(sites):
     sites.b.await_shown("standby_leader", "standby")
     assert re.search(r"may be the other site's primary: .*\(SQLSTATE 42501\)", refused(sites.b, "site", "take-over"))
     assert sites.b.roles()[0] != "primary"
+
+
+def test_a_primary_that_is_not_listed_prevents_a_takeover(sites):
+    a, b = sites.a, sites.b
+    b.start(standby_cluster=a.address.split(",")[1])
+    b.await_shown("standby_leader", "standby")
+    await_condition(lambda: not b.nodes[0].query("SELECT 1 FROM pg_stat_wal_receiver WHERE status = 'streaming'"), 30)
+    assert "lists only standbys" in refused(b, "site", "take-over")
+    assert "later commits may be" in run(b, "site", "take-over", "--force")
+
+
+def test_sites_with_different_settings_swap(sites):
+    a, b = sites.a, sites.b
+    for server in b.nodes:  # as in a copy of the other site's primary
+        server.query("ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (db2)'")
+        server.query("SELECT pg_reload_conf()")
+    a.start(**ORDINARY)
+    b.start(standby_cluster=a.address, use_slots="off")
+    b.await_shown("standby_leader", "standby")
+    for active, passive in (a, b), (b, a):
+        run(active, "site", "follow", passive.address)
+        assert ("turn synchronous_mode on" in run(passive, "site", "take-over")) == (passive is b)
+        assert [listed(server) for server in b.nodes] == ["", ""]
+        passive.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
+        used = "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'pgbalancer_site' AND active"
+        await_condition(lambda: passive.nodes[0].query(used), 30, "the standby leader uses its slot")
+        await_condition(lambda: "pgbalancer_site" not in slots(active.nodes[0]), 30, "the former primary has dropped the slot")
+        active.await_shown("standby_leader", "standby")
 
 
 def test_an_interrupted_swap_can_be_repeated_after_a_restart(sites, tmp_path):
@@ -200,17 +229,18 @@ def test_planned_swaps_lose_no_commit(sites, swaps, settings):
     with writers_at(sites, active, passive) as writers:
         for _ in range(swaps):
             await_commits(writers)
-            aborted = writers.outcomes[ROLLED_BACK]
             run(active, "site", "follow", passive.address)
-            assert writers.outcomes[ROLLED_BACK] == aborted, [one for one in writers.failures if one.sqlstate != READ_ONLY]
-            assert "no WAL is missing;" in run(passive, "site", "take-over")
+            with passive.balancer.connect(dbname="postgres") as reader, reader.transaction():
+                port = reader.execute("SELECT inet_server_port()").fetchone()
+                assert port == (passive.nodes[0].port,)
+                assert "no WAL is missing;" in run(passive, "site", "take-over")
+                assert reader.execute("SELECT inet_server_port()").fetchone() == port
             active, passive = passive, active
             active.await_roles("primary", "standby")
             passive.await_roles("standby", "standby")
             passive.await_shown("standby_leader", "standby")
         await_commits(writers)
-        # Like a failover, a takeover aborts the transactions that are open on the leader. These were read-only.
-        assert set(writers.outcomes) - {ROLLED_BACK} == {"done", READ_ONLY}, [one for one in writers.failures if one.sqlstate != READ_ONLY]
+        assert set(writers.outcomes) == {"done", READ_ONLY}, [one for one in writers.failures if one.sqlstate != READ_ONLY]
 
         # The site that has taken over is an ordinary cluster, and the other site follows its switchover.
         assert await_holder(active.balancer) == 1

@@ -16,6 +16,9 @@ def settings_of(installation):
 
 def test_init_recognizes_a_standby_cluster(installation, sites):
     roles = sites.a.nodes[0].query("SELECT rolname FROM pg_roles")
+    for server, setting in (sites.b.nodes[0], "synchronous_standby_names = db2"), (sites.a.nodes[0], "max_slot_wal_keep_size = -1"):
+        for statement in f"ALTER SYSTEM SET {setting}", "ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()":
+            server.query(statement)
     done = installation.init(uri(*reversed(sites.b.nodes)), password=None)
     assert done.returncode == 0, done.stderr
     assert re.findall("(Leader|Standby) +.*:([0-9]+)", done.stdout) == [
@@ -23,9 +26,15 @@ def test_init_recognizes_a_standby_cluster(installation, sites):
     ]  # fmt: skip
     settings = settings_of(installation)
     assert settings["standby_cluster"] == f"{HOST}:{sites.a.link_ports[0]}" and "backend_hostname2" not in settings
+    assert settings["synchronous_mode"] == "on" and "the other site keeps no WAL" in done.stdout
+    sites.a.nodes[0].query("ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'")
+    sites.a.nodes[0].query("SELECT pg_reload_conf()")
     assert sites.a.nodes[0].query("SELECT rolname FROM pg_roles") == roles
     await_condition(lambda: "standby_leader" in installation.run("ctl", "nodes").stdout, 20)
     assert installation.query("SELECT count(*) FROM written", dbname="postgres") == [(0,)]
+
+    # The first site's `init` leaves out a server that streams under this name.
+    await_condition(lambda: ("standby_cluster",) in sites.a.nodes[0].query("SELECT application_name FROM pg_stat_replication"), 20)
 
     written = installation.conf.read_text()
     assert installation.init(password=None).returncode == 0 and installation.conf.read_text() == written

@@ -83,10 +83,11 @@ TEST(a_site_takes_over_only_if_no_primary_may_be_running) {
         {"an interrupted fetch", {silent, standby}, &standby.address, ""},
         {"the primary answers", {standby, other_server("c", OtherState::primary)}, nullptr, "c:5432 still answers"},
         {"a login is refused", {other_server("c", OtherState::refuses)}, nullptr, "may be the other site's primary"},
+        {"an unknown primary", {silent, other_server("b", OtherState::standby, 2)}, nullptr, "on timeline 2"},
         {"only the leader gets through", {silent, standby}, &silent.address, "still connected to a:5432"},
     };
     for (const auto &c : cases) {
-        expect_site_obstacle(c.what, why_not_taken_over(c.servers, c.sender), c.why);
+        expect_site_obstacle(c.what, why_not_taken_over(c.servers, c.sender, 1), c.why);
     }
 }
 
