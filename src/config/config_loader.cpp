@@ -424,6 +424,10 @@ class ConfigBuilder {
         if (name == "num_init_children") {
             config_.has_automatic_workers = equals_ignoring_case(trimmed(setting.value), "auto");
         }
+        // The last reset removes the override, and must not bring other values back.
+        if (name == "server_parameters" && source.layer != Layer::override && !setting.value.empty()) {
+            problems.error(setting.line, "server_parameters can only be changed with \"bctl parameters\"");
+        }
         const ConfigPart part = make_part(config_, *ref);
         const bool accepted = setting.shape != ValueShape::unreadable && assign(*ref, setting, part, problems);
         origins_.insert_or_assign(name, SettingOrigin{.line = setting.line, .accepted = accepted});

@@ -902,7 +902,7 @@ constexpr Parameter kTable[] = {
      "The parameter has no effect with backend_discovery."},
     {"server_parameters", failover, TextType{&Config::server_parameters, TextKind::secret}, kGuardedReload,
      "PostgreSQL's parameters that every server gets with ALTER SYSTEM, as a JSON object of strings.",
-     "'bctl parameters set' and 'bctl parameters reset' change this parameter, after PostgreSQL has checked the values."},
+     "'bctl parameters set' and 'bctl parameters reset' change this parameter. The configuration file cannot set it."},
     {"standby_cluster", failover, TextType{&Config::standby_cluster, TextKind::items}, kGuardedReload,
      "The servers of another site, whose primary this cluster follows as a standby cluster.",
      "Write HOST or HOST:PORT for each server, separated by commas. A standby cluster takes no writes. "

@@ -25,6 +25,7 @@ struct ParameterOnServer {
     bool is_from_entry = false;     // that value was read from postgresql.auto.conf
     bool needs_restart = false;     // for any change
     bool pending = false;           // pg_settings.pending_restart
+    bool is_unapplied = false;      // the value in the files is invalid, or needs a restart
     ServerValue entry = {};         // in postgresql.auto.conf
     ServerValue other_entry = {};   // in the other configuration files
     std::string default_value = {}; // built in

@@ -29,7 +29,7 @@ constexpr const char *kParameterFileFactsQuery =
 // Reading this view updates pending_restart in the session, so it comes before pg_settings.
 constexpr const char *kParameterEntriesQuery =
     "SELECT lower(name), setting, sourcefile LIKE '%/postgresql.auto.conf', CASE WHEN error <> 'setting could not be "
-    "applied' THEN concat(sourcefile, ':', sourceline, ': ', error) END FROM pg_file_settings "
+    "applied' THEN concat(sourcefile, ':', sourceline, ': ', error) END, error IS NOT NULL FROM pg_file_settings "
     "WHERE sourcefile IS NOT NULL ORDER BY seqno";
 
 constexpr const char *kParameterValuesQuery =
@@ -157,7 +157,7 @@ void ParameterServers::read_settings() {
     for (ParameterServer &server : servers_) {
         server.settings.clear();
     }
-    ask([](const auto &server) { return server.has_files ? kParameterEntriesQuery : ""; }, 4,
+    ask([](const auto &server) { return server.has_files ? kParameterEntriesQuery : ""; }, 5,
         [](ParameterServer &server, const auto &row) {
             if (!row[3].empty()) {
                 server.obstacle = "the server cannot reload its configuration: " + row[3];
@@ -165,6 +165,7 @@ void ParameterServers::read_settings() {
             }
             ParameterOnServer &setting = server.settings[row[0]];
             (row[2] == "t" ? setting.entry : setting.other_entry) = row[1];
+            setting.is_unapplied = row[4] == "t";
             setting.value = row[1]; // pg_settings lacks the parameters of a library that is not loaded
         });
     ask([](const auto &) { return kParameterValuesQuery; }, 7,
@@ -234,9 +235,6 @@ std::string ParameterServers::why_unknown(const std::string &name) const {
 Status ParameterServers::try_value(const std::string &name, const ServerValue &value) {
     const ParameterServer &primary = *find(primary_);
     const ServerValue former = primary.setting(name).entry;
-    if (Status loaded = value ? load_libraries(name, *value) : Ok{}; !loaded) {
-        return loaded;
-    }
     if (value && is_same_entry(name, value, former)) {
         return Ok{};
     }
@@ -248,58 +246,10 @@ Status ParameterServers::try_value(const std::string &name, const ServerValue &v
     return written ? restored : written;
 }
 
-// PostgreSQL does not check these two lists. A missing library would end every login, including pgbalancer's own.
-Status ParameterServers::load_libraries(const std::string &name, const std::string &value) {
-    const bool is_local = name == "local_preload_libraries";
-    const auto libraries = value_items(name, value);
-    if (!libraries || (!is_local && name != "session_preload_libraries")) {
-        return libraries ? Status(Ok{}) : libraries.error();
-    }
+Status ParameterServers::check_value(std::string_view name, const ServerParameters &values) const {
     for (const ParameterServer &server : servers_) {
-        for (const std::string &library : *libraries) {
-            const char *folder = is_local && library.find('/') == std::string::npos ? "$libdir/plugins/" : "";
-            if (Status loaded =
-                    server.is_usable() ? op_.execute(server.node, "LOAD " + sql_literal(folder + library)) : Ok{};
-                !loaded) {
-                return loaded;
-            }
-        }
-    }
-    return Ok{};
-}
-
-Status ParameterServers::check_tls_files(const ParameterServer &server, const ServerParameters &values) {
-    const auto coming = [&](const char *name) {
-        const auto found = values.find(name);
-        return found == values.end() ? server.setting(name).in_files()
-                                     : found->second.value_or(server.setting(name).without_entry());
-    };
-    const std::string ssl = lower_case(coming("ssl"));
-    if (ssl != "on" && ssl.find_first_of("ty1") != 0) {
-        return Ok{};
-    }
-    for (const char *name : {"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file"}) {
-        const std::string path = coming(name);
-        const auto begins = "SELECT position('-----BEGIN' IN pg_read_binary_file({}, 0, 1000000, true)) > 0";
-        const auto row = op_.query_row(server.node, fmt::format(fmt::runtime(begins), sql_literal(path)));
-        if (!path.empty() && (!row || row->front() != "t")) {
-            return make_error("{}: {} \"{}\" is no readable PEM file", op_.name(server.node), name, path);
-        }
-    }
-    // The rule of PostgreSQL's check_ssl_key_file_permissions(). The path goes to the shell as input, not as a word.
-    const Status is_private = op_.execute(
-        server.node,
-        fmt::format("COPY (SELECT {}) TO PROGRAM {}", sql_literal(coming("ssl_key_file")),
-                    sql_literal("read -r key; ! find -L \"$key\" -perm /037 -o ! -user 0 -perm /077 | grep -q .")));
-    return is_private ? Status(Ok{})
-                      : make_error("{}: private key file \"{}\" has group or world access", op_.name(server.node),
-                                   coming("ssl_key_file"));
-}
-
-Status ParameterServers::check_tls_files(const ServerParameters &values) {
-    for (const ParameterServer &server : servers_) {
-        if (Status usable = server.is_usable() ? check_tls_files(server, values) : Ok{}; !usable) {
-            return usable;
+        if (const Status fits = server.is_usable() ? check_value_on(op_, server, name, values) : Ok{}; !fits) {
+            return make_error("{}: {}", op_.name(server.node), fits.error().message);
         }
     }
     return Ok{};
@@ -348,7 +298,13 @@ Status ParameterServers::write(const ParameterServer &server, const std::string 
                              : run(fmt::format("SELECT set_config({0}, '', false) WHERE current_setting({0}, true) "
                                                "IS NULL",
                                                sql_literal(name)));
-    return known ? run(*statement) : known;
+    const Status done = known ? run(*statement) : known;
+    // It cannot remove a misspelled parameter once the library is loaded.
+    const bool is_unknown = !done && (done.error().sqlstate == "42602" || done.error().sqlstate == "42704");
+    return is_unknown && !entry && server.setting(name).entry
+               ? run("COPY (SELECT WHERE false) TO PROGRAM " +
+                     sql_literal(fmt::format("sed -i '/^{} *=/d' postgresql.auto.conf", name)))
+               : done;
 }
 
 bool ParameterServers::apply_to(ParameterServer &server, const ServerParameters &stored) {
@@ -358,8 +314,7 @@ bool ParameterServers::apply_to(ParameterServer &server, const ServerParameters 
         if (is_same_entry(name, entry, server.setting(name).entry) || op_.reporter.must_stop() || !op_.leads()) {
             continue;
         }
-        Status written = entry ? load_libraries(name, *entry) : Ok{};
-        written = written && name.starts_with("ssl") ? check_tls_files(server, stored) : written;
+        Status written = check_value_on(op_, server, name, stored);
         written = written ? write(server, name, entry) : written;
         if (!written) {
             server.errors[name] = written.error().message;
@@ -409,7 +364,9 @@ Status reload_and_await(RunningOperation &op, int node) {
 
 AnswerBody store_server_parameters(RunningOperation &op, const ServerParameters &parameters,
                                    std::string_view description) {
-    const std::string line = fmt::format("server_parameters = {}\n", conf_quoted(server_parameters_text(parameters)));
+    // Without the line, an earlier release can read the overrides again.
+    const std::string line = fmt::format(
+        "server_parameters{}\n", parameters.empty() ? "" : " = " + conf_quoted(server_parameters_text(parameters)));
     return op.reporter.configure(described_changes(line, description));
 }
 

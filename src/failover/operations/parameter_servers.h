@@ -52,8 +52,8 @@ class ParameterServers {
     // Has PostgreSQL check the value: writes the entry on the primary, and puts the former entry back at once. Call it
     // only without an obstacle(). The error has PostgreSQL's message.
     Status try_value(const std::string &name, const ServerValue &value);
-    // Fails if these values would turn TLS on without a usable file, on any server. That server could not start again.
-    Status check_tls_files(const ServerParameters &values);
+    // Calls check_value_on() for every server.
+    Status check_value(std::string_view name, const ServerParameters &values) const;
 
     // Writes the entries that differ, reloads those servers, and reads all servers again. With `was_interrupted`, also
     // reloads a server that may lack the reload of an earlier call.
@@ -67,8 +67,6 @@ class ParameterServers {
     void ask(const std::function<std::string(const ParameterServer &)> &statement, size_t columns,
              const std::function<void(ParameterServer &, const std::vector<std::string> &)> &on_row);
     Status write(const ParameterServer &server, const std::string &name, const ServerValue &entry);
-    Status load_libraries(const std::string &name, const std::string &value);
-    Status check_tls_files(const ParameterServer &server, const ServerParameters &values);
     void leave_former_values(const ParameterServer &server, const ServerParameters &stored);
     bool apply_to(ParameterServer &server, const ServerParameters &stored);
 
@@ -76,6 +74,11 @@ class ParameterServers {
     const int primary_;
     std::vector<ParameterServer> servers_;
 };
+
+// Fails if the server could not start, stream or be reached because of `name`, once it has all `values`. In
+// parameter_checks.cpp.
+Status check_value_on(RunningOperation &op, const ParameterServer &server, std::string_view name,
+                      const ServerParameters &values);
 
 // Returns the limits that the WAL has last demanded of this standby, in the order of kStandbyLimits. The list is empty
 // if they cannot be read.

@@ -34,6 +34,9 @@ ParameterState state_of_stored(const ParameterServer &server, const std::string 
     if (stored && setting.is_from_command_line() && setting.value != *stored) {
         return {"differs", "the server's command line overrides the value"};
     }
+    if (stored && setting.is_unapplied && !setting.pending) {
+        return {"differs", "PostgreSQL rejects the name or the value; see the server's log"};
+    }
     if (decision.reason == EntryDecision::Reason::held) {
         return {"held", fmt::format("a standby needs {} until the primary runs with less{}", setting.needed,
                                     setting.waits_for_restart() ? "; it gets that value with a restart" : "")};
@@ -165,8 +168,8 @@ class ParameterWork {
                 const Status tried = op_.reporter.must_stop() ? Error{kStoppedEarly} : servers.try_value(name, value);
                 why = tried ? "" : tried.error().message;
             }
-            if (why.empty() && std::string_view(name).starts_with("ssl")) {
-                const Status usable = servers.check_tls_files(coming);
+            if (why.empty()) {
+                const Status usable = servers.check_value(name, coming);
                 why = usable ? "" : usable.error().message;
             }
             if (why.empty()) {

@@ -1,10 +1,12 @@
 """bctl parameters: PostgreSQL's parameters on every server."""
 
 import json
+import shutil
 
 import pytest
 
 from support.bctl import Bctl
+from support.credentials import make_certificate
 from support.moving_cluster import ADMIN, await_writes, end, installed, pid_in, restarting, status_of
 from support.ports import free_port
 from support.rest_client import RestClient
@@ -87,7 +89,7 @@ def test_values_stay_text_and_a_reset_restores_the_files(moving, guard, bctl):
     assert [row[:5] for row in differing if row[0] == "random_page_cost"] == [["random_page_cost", "-", "2", "2", "differs"]]
 
     bctl(balancer, "parameters", "reset", *values, "archive_command", "random_page_cost")
-    assert files(moving) == before and shown(moving, "work_mem") == ["4MB"] * 3 and stored(balancer) == "server_parameters = ''"
+    assert files(moving) == before and shown(moving, "work_mem") == ["4MB"] * 3 and not stored(balancer)
 
 
 def test_a_refused_request_changes_nothing(moving, guard, bctl):
@@ -285,3 +287,36 @@ def test_a_missing_certificate_takes_no_other_value_back(moving, guard, settings
     bctl(balancer, "parameters", "set", "shared_buffers=20MB")
     moving.nodes[1].query("ALTER SYSTEM SET ssl = on")
     assert "ssl_cert_file" in bctl(balancer, "nodes", "restart", "1", code=FAILED).err and "20MB" in stored(balancer)
+
+
+def test_values_that_would_stop_servers_or_lock_clients_out_are_refused(moving, guard, bctl):
+    for server in moving.nodes:
+        for path, name in zip(make_certificate(server.directory, "server"), ("server.crt", "server.key")):
+            shutil.copy(path, server.data / name)
+            shutil.chown(server.data / name, server.data.stat().st_uid)
+            (server.data / name).chmod(0o600)
+    for name in "one", "two":
+        moving.primary.query("SELECT pg_create_physical_replication_slot(%s)", (name,))
+    balancer = guard()
+    bctl(balancer, "parameters", "set", "ssl=on", "logging_collector=on")
+    with open(moving.nodes[1].data / "pg_hba.conf", "a") as rules:
+        rules.write("hostssl all all 192.0.2.0/24 scram-sha-256\n")
+    before = files(moving)
+    for command, change, words in [
+        ("reset", "ssl", "need TLS"),
+        ("set", "log_directory=/absent/logs", "cannot write to log_directory"),
+        ("set", "max_wal_senders=1", "at least 2"),
+        ("set", "max_replication_slots=1", "at least 2"),
+    ]:
+        assert words in bctl(balancer, "parameters", command, change, code=USAGE).err
+    assert files(moving) == before
+
+
+def test_a_mistake_in_a_librarys_parameter_shows_when_it_is_loaded_and_can_be_reset(moving, guard, settings, bctl):
+    balancer, before = guard(**settings), files(moving)
+    mistakes = {"auto_explain.log_analize": "on", "auto_explain.log_verbose": "yess"}
+    bctl(balancer, "parameters", "set", "shared_preload_libraries=auto_explain", *map("=".join, mistakes.items()))
+    bctl(balancer, "nodes", "restart", "1", "--force")
+    assert states(balancer, "auto_explain.log_verbose") == ["ok", "differs", "ok"]
+    assert bctl(balancer, "parameters", "reset", *mistakes).out == "every server has the change\n"
+    assert files(moving) == [sorted([*lines, "shared_preload_libraries = 'auto_explain'"]) for lines in before]
