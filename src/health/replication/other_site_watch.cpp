@@ -189,25 +189,36 @@ const OtherSiteWatch::Server *OtherSiteWatch::find_primary() const {
     return found;
 }
 
+bool OtherSiteWatch::was_primary(const Server &server) const {
+    return server.target.host == state_.host.view() && server.target.port == state_.port;
+}
+
 // Prefers the error of the server that was last seen as the primary.
 std::string_view OtherSiteWatch::find_error() const {
     std::string_view error;
     for (const Server &server : servers_) {
-        const bool was_primary = server.target.host == state_.host.view() && server.target.port == state_.port;
-        error = error.empty() || (was_primary && !server.error.empty()) ? std::string_view(server.error) : error;
+        error =
+            error.empty() || (was_primary(server) && !server.error.empty()) ? std::string_view(server.error) : error;
     }
     return error;
 }
 
-// If all servers are standbys, as in the middle of a planned swap, there is no WAL beyond theirs.
+// In the middle of a planned swap, there is no WAL beyond the standbys'. A silent server changes that only if it was
+// last seen as the primary.
 void OtherSiteWatch::take_standbys() {
     uint64_t lsn = 0;
     int64_t time_us = INT64_MAX;
     for (const Server &server : servers_) {
-        lsn = std::max(lsn, server.answer.lsn);
-        time_us = std::min(time_us, server.answer.asked_us);
+        if (server.answer.lsn != 0) {
+            lsn = std::max(lsn, server.answer.lsn);
+            time_us = std::min(time_us, server.answer.asked_us);
+        } else if (server.error.empty() || was_primary(server)) {
+            return;
+        }
     }
-    lag_.take_site(lsn, 0, time_us);
+    if (lsn != 0) {
+        lag_.take_site(lsn, 0, time_us);
+    }
 }
 
 void OtherSiteWatch::conclude() {
@@ -238,6 +249,7 @@ void OtherSiteWatch::conclude() {
         state_.contact = streams;
     } else if (state_.contact != unknown || (!is_untried && (has_asked_leader_ || !awaits_first_answer()))) {
         state_.contact = std::ranges::any_of(servers_, has_answered) ? standbys : silent;
+        take_standbys();
     }
     shared_.publish_other_site_state(state_);
     log_change(before);

@@ -63,6 +63,7 @@ class OtherSiteWatch {
     void take_identity(Server &server, const Answer &answer);
     void fail(Server &server, const std::string &error, bool is_refusal);
     const Server *find_primary() const;
+    bool was_primary(const Server &server) const;
     std::string_view find_error() const;
     void take_standbys();
     void conclude();

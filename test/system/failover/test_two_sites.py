@@ -195,6 +195,16 @@ def test_sites_with_different_settings_swap(sites):
         active.await_shown("standby_leader", "standby")
 
 
+def test_a_swap_serves_reads_although_a_server_of_the_other_site_is_down(sites):
+    a, b = sites.a, sites.b
+    sites.start()
+    end(b.nodes[1])
+    run(a, "site", "follow", b.address)
+    await_condition(lambda: a.rest.get("/api/v1/site").json["other_site"]["state"] == "no_primary", 30)
+    assert a.balancer.query("SELECT count(*) FROM written", dbname="postgres") == [(0,)]
+    run(b, "site", "take-over")
+
+
 def test_an_interrupted_swap_can_be_repeated_after_a_restart(sites, tmp_path):
     a, b = sites.a, sites.b
     (obstacle := tmp_path / "obstacle").touch()
