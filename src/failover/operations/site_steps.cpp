@@ -215,14 +215,18 @@ Result<std::string> provide_site_slot(RunningOperation &op, size_t primary, cons
         if (!limit || first_value(limit) == "-1") { // without a limit, the loss of this site could fill that disk
             return limit ? Result<std::string>(std::string()) : limit.error();
         }
-        // A replaced leader may still occupy the slot, and only this command shows that. A leader that streams does
-        // not need the slot's old position.
-        const Result<Rows> dropped = streams ? ask("DROP_REPLICATION_SLOT " + name) : Rows();
+    }
+    const std::string create = fmt::format("CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL", sql_identifier(name));
+    Result<Rows> made = ask(create);
+    // A replaced leader may still occupy the slot, and only dropping shows that. A leader that streams does not need
+    // the slot's old position.
+    if (!made && streams && op.config.standby_cluster_slot.empty()) {
+        const Result<Rows> dropped = ask("DROP_REPLICATION_SLOT " + name);
         if (!dropped && dropped.error().sqlstate == "55006") { // object_in_use
             return std::string();
         }
+        made = ask(create);
     }
-    const Result<Rows> made = ask(fmt::format("CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL", sql_identifier(name)));
     if (!made && made.error().sqlstate != "42710") { // duplicate_object
         return made.error();
     }
