@@ -110,8 +110,9 @@ class InitCommand {
     ServiceStarter starter_ = ServiceStarter::none;
     ServiceOwner owner_;
     ExistingConfig existing_;
-    std::string stored_text_;    // the file before this run; --take-over changes existing_.text
-    std::string other_promoter_; // describes the pgbalancer because of which this one gets no failover
+    std::string stored_text_;                 // the file before this run; --take-over changes existing_.text
+    std::optional<std::string> changed_site_; // standby_cluster, if "bctl site" has overridden the file
+    std::string other_promoter_;              // describes the pgbalancer because of which this one gets no failover
     InspectedCluster cluster_;
     std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
@@ -250,6 +251,10 @@ Status InitCommand::read_installation() {
     }
     existing_ = std::move(*present);
     stored_text_ = existing_.text;
+    const auto in_force = load_config_file(config_file_).config;
+    if (in_force && in_force->standby_cluster != existing_.config.standby_cluster) {
+        changed_site_ = existing_.config.standby_cluster = in_force->standby_cluster;
+    }
     own_.user = own_role_in(existing_.config, own_.user);
     starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::none;
     auto owner = find_service_owner(existing_.config.work_dir);
@@ -482,6 +487,7 @@ Status InitCommand::load_draft() {
         return text.error();
     }
     config_ = std::move(*load_config_text(*text, config_file_).config);
+    config_.standby_cluster = changed_site_.value_or(config_.standby_cluster);
     if (existing_.sets("backend_discovery")) {
         all.erase(all.begin());
         text = append_sections(base, all);

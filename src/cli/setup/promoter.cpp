@@ -151,7 +151,8 @@ std::vector<std::string> second_promoter_warnings(const Config &config, const Bl
     }
     // The sites share their roles, and the pgbalancer of a standby cluster promotes nothing.
     const auto site = primary.query("SELECT FROM pg_catalog.pg_stat_replication WHERE application_name IN "
-                                    "('standby_cluster', 'pgbalancer site')");
+                                    "('standby_cluster', 'pgbalancer site') UNION ALL SELECT FROM "
+                                    "pg_catalog.pg_replication_slots WHERE slot_name = 'pgbalancer_site'");
     if (site && !site->empty()) {
         return warnings;
     }

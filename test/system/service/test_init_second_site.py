@@ -2,6 +2,7 @@
 
 import re
 
+from support.bctl import Bctl
 from support.postgres import HOST
 from support.waiting import await_condition
 
@@ -42,6 +43,16 @@ def test_init_recognizes_a_standby_cluster(installation, sites):
     assert checked.returncode == 0 and "other site" not in checked.stderr, checked.stderr
     sites.link.cut()
     assert "no primary of the other site" in installation.run("check", "--online", password=None).stderr
+
+    # After a takeover, the file still names the other site, and the database names that site's pgbalancer.
+    taken = Bctl(installation.conf.parent, "-f", str(installation.conf))("site", "take-over", "--force", "--yes")
+    assert taken.code == 0, taken
+    await_condition(lambda: sites.b.nodes[0].query("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"), 20)
+    sites.b.nodes[0].query("COMMENT ON ROLE app IS 'pgbalancer promotes standbys: 1 0 db1 /etc/pgbalancer/pgbalancer.conf'")
+    sites.b.nodes[0].query("SELECT pg_create_physical_replication_slot('pgbalancer_site')")
+    done = installation.init(password=None)
+    assert done.returncode == 0 and "Primary" in done.stdout, done.stderr
+    assert not re.search("promotes standbys too|standby cluster", done.stdout), done.stdout
 
 
 def test_without_a_superuser_the_roles_are_created_at_the_other_site(installation, sites):
