@@ -1,5 +1,6 @@
 // cluster.h: lets time pass for the servers, for one pgbalancer or three, and for their clients. These invariants must
-// hold. model_servers.h checks 1 and 2, scenario.h checks 5, and operation_process.h checks 9 and 10.
+// hold. model_servers.h checks 1 and 2, scenario.h checks 5, operation_process.h checks 9 and 10, and site_scenario.h
+// checks 13 to 16 and 18.
 //
 // 1. auto_recovery never overwrites the last copy of a commit that was acknowledged under synchronous replication, or
 //    of a commit on a server that was promoted by hand. Only --force or a requested recovery gives such a commit up.
@@ -15,6 +16,16 @@
 // 9. With failover_require_stop, a primary that still streams to a standby is not replaced.
 // 10. When a failover promotes a standby, no other standby still streams from the unreachable primary.
 // 11. Each standby that the stored record of synchronous_mode names has every acknowledged commit.
+// 12. Nothing is promoted without a request until a pgbalancer has used a primary.
+//
+// With a second site:
+// 13. Nothing is promoted while standby_cluster is set.
+// 14. Once it has been set, 12 applies anew. So removing the parameter promotes nothing.
+// 15. A takeover without --force promotes nothing if the other site's primary has answered ever since the request.
+// 16. A planned swap loses no acknowledged commit, in either direction.
+// 17. No pgbalancer sends writes to a writable server while it has standby_cluster set.
+// 18. When all is repaired, every node gets the other site's WAL through one standby leader, or this site takes writes.
+//     That may need a repeated command, with --force only if pgbalancer has asked for that. See also recover_twin().
 //
 // No policy can prevent the following, so the ledger (model_servers.h) allows it:
 // - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give up those
@@ -43,6 +54,9 @@ struct Totals {
     int interruptions = 0; // operations that lost their process or their supervisor
     int health_checks = 0; // how often health was asked while writes waited
     int healed_alone = 0;  // clusters that needed no request to take writes again
+    int takeovers = 0;
+    int follows = 0;
+    int swaps = 0; // planned ones, whose commits were checked
 };
 
 class Cluster {
@@ -51,13 +65,21 @@ class Cluster {
     Cluster(unsigned seed, bool is_managed, bool needs_peers, Totals &totals)
         : totals_(totals), chance_(seed), servers_(make_servers(chance_, is_managed)),
           instances_(chance_.percent(30) || needs_peers ? 3 : 1), clients_(instances_.size()),
-          watchdog_(chance_, instances_), is_managed_(is_managed) {}
+          watchdog_(chance_, instances_), is_managed_(is_managed) {
+        servers_.on_promotion = [this](int server) { check_promotion(server); };
+    }
     ~Cluster() = default;
 
     // The moments at which something can fail. A step is one of an operation or of synchronous_mode, by the pgbalancer
     // `number`. It concerns `server`, or none (-1).
     virtual void before_turn(int64_t passed_ms) = 0;
     virtual void after_step(int number, int server, bool is_change) = 0;
+
+    virtual void check_promotion(int server) {
+        if (!may_promote_) {
+            servers_.violate(fmt::format("a standby is promoted although no primary was known: server {}", server));
+        }
+    }
 
     // The client of one pgbalancer.
     struct Client {
@@ -152,6 +174,8 @@ class Cluster {
         const bool was_idle = !instance->operations.running();
         instance->health.turn();
         instance->turn();
+        may_promote_ =
+            may_promote_ || (instance->shared.primary_node() >= 0 && !is_standby_cluster(instance->machine.config));
         if (has_peers() && was_idle && instance->operations.running() &&
             instance->operations.record().published.kind == OperationKind::failover) {
             check_consensus(number);
@@ -189,6 +213,8 @@ class Cluster {
         if (process.has_ended()) {
             totals_.failovers += process.has_succeeded() && process.kind() == OperationKind::failover ? 1 : 0;
             totals_.switchovers += process.has_succeeded() && process.kind() == OperationKind::switchover ? 1 : 0;
+            totals_.takeovers += process.has_succeeded() && process.kind() == OperationKind::takeover ? 1 : 0;
+            totals_.follows += process.has_succeeded() && process.kind() == OperationKind::follow ? 1 : 0;
             end_process(number, process);
             return false;
         }
@@ -246,6 +272,9 @@ class Cluster {
             }
         }
         if (server >= 0) {
+            if (is_standby_cluster(machines_[number].config)) {
+                servers_.violate(fmt::format("a standby cluster takes writes: server {}", server));
+            }
             servers_.check_primary(server);
             if (!client.waiting && chance_.percent(60)) {
                 client.waiting = servers_.append(server);
@@ -389,6 +418,7 @@ class Cluster {
     std::vector<Client> clients_;
     ModelWatchdog watchdog_;
     const bool is_managed_;
+    bool may_promote_ = false; // a pgbalancer has used a primary, or an operator has asked for one
     int commits_ = 0;
     int forced_ = -1;             // the server that was attached with --force
     int64_t forced_until_us_ = 0; // until then, another pgbalancer may not know that

@@ -1,7 +1,7 @@
 // Runs the supervisor's real decisions and the real operations against model servers, while servers, pgbalancers and
 // links fail, and operators interfere (scenario.h). cluster.h lists the invariants.
 #include "common/text.h"
-#include "simulation/cluster/scenario.h"
+#include "simulation/cluster/site_scenario.h"
 
 #include <cstdlib>
 #include <sys/syscall.h>
@@ -28,7 +28,7 @@ unsigned from_environment(const char *name, unsigned otherwise) {
 std::string run_plan(const Plan &plan, Totals &totals, bool shows = false) {
     (void)log_configure({.file = {}, .level = shows ? LogLevel::notice : LogLevel::fatal});
     now_us = 86400 * kSecond;
-    std::string violation = Scenario(plan, totals).run();
+    std::string violation = plan.has_other_site ? SiteScenario(plan, totals).run() : Scenario(plan, totals).run();
     now_us = 0;
     return violation;
 }
@@ -39,17 +39,14 @@ bool is_wanted(std::string_view mode) {
     return wanted == nullptr || wanted == mode;
 }
 
-void run_random_schedules(bool is_managed, unsigned usual_count) {
-    const char *mode = is_managed ? "on" : "off";
+// Returns the number of seeds, each of which has run as a variant of `plan`.
+int run_seeds(const char *mode, Plan plan, unsigned usual_count, Totals &totals) {
     const unsigned first = from_environment("SIMULATION_SEED", 1);
     const int count = static_cast<int>(from_environment("SIMULATION_SCHEDULES", usual_count));
     const bool shows = from_environment("SIMULATION_SHOWS", 0) != 0;
-    if (!is_wanted(mode)) {
-        return;
-    }
-    Totals totals;
     int wrong = 0;
-    for (Plan plan{.seed = first, .is_managed = is_managed}; plan.seed < first + count; plan.seed++) {
+    for (plan.seed = first; plan.seed < first + count; plan.seed++) {
+        plan.is_managed = plan.has_other_site ? plan.seed % 4 < 2 : plan.is_managed;
         if (const std::string violation = run_plan(plan, totals, shows); !violation.empty()) {
             if (Totals unused; wrong++ == 0 && !shows) {
                 run_plan(plan, unused, true);
@@ -63,6 +60,16 @@ void run_random_schedules(bool is_managed, unsigned usual_count) {
                   count, totals.commits, totals.failovers, totals.switchovers, totals.overwrites, totals.elections,
                   totals.reloads, totals.interruptions, totals.lists, totals.health_checks, totals.healed_alone);
     assert_int_equal(wrong, 0);
+    return count;
+}
+
+void run_random_schedules(bool is_managed, unsigned usual_count) {
+    const char *mode = is_managed ? "on" : "off";
+    if (!is_wanted(mode)) {
+        return;
+    }
+    Totals totals;
+    const int count = run_seeds(mode, {.seed = 0, .is_managed = is_managed}, usual_count, totals);
     // A pgbalancer that did nothing would break no invariant.
     if (count >= 100) {
         assert_true(totals.commits > 10 * count && totals.failovers > count / 2 && totals.overwrites > count / 4);
@@ -75,6 +82,19 @@ void run_random_schedules(bool is_managed, unsigned usual_count) {
 TEST(no_commit_is_lost_in_random_failures) { run_random_schedules(false, 200); }
 
 TEST(synchronous_mode_loses_no_commit_in_random_failures) { run_random_schedules(true, 40); }
+
+TEST(a_second_site_takes_over_only_on_request) {
+    if (!is_wanted("site")) {
+        return;
+    }
+    Totals totals;
+    const int count = run_seeds("site", {.seed = 0, .has_other_site = true}, 20, totals);
+    print_message("%d takeovers, %d times a site was followed, %d planned swaps, %d planned crashes\n",
+                  totals.takeovers, totals.follows, totals.swaps, totals.planned_crashes);
+    if (count >= 20) {
+        assert_true(totals.takeovers > count / 2 && totals.follows > count / 2 && totals.swaps > count / 2);
+    }
+}
 
 // Each seed is one failover or switchover, which is repeated with a crash after each of its steps in turn.
 TEST(pgbalancer_may_crash_after_every_step) {
@@ -153,6 +173,9 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
     };
     for (unsigned seed = 1; seed <= 10; seed++) {
+        if (seed <= 3) {
+            plans.push_back({.seed = seed, .script = Script::primary_is_never_seen});
+        }
         plans.push_back({.seed = seed, .script = Script::only_leader_sees_primary_starting});
         plans.push_back({.seed = seed, .script = Script::lost_primary_starts_before_restart});
     }

@@ -13,9 +13,20 @@
 #include "simulation/cluster/operation_process.h"
 
 #include <csignal>
+#include <fstream>
 #include <memory>
 
 namespace pgbalancer::test {
+
+// Returns the value of standby_cluster in these overrides, if they have one.
+inline std::optional<std::string> standby_cluster_in(std::string_view overrides) {
+    const size_t line = overrides.find("standby_cluster = ");
+    if (line == std::string_view::npos) {
+        return std::nullopt;
+    }
+    overrides.remove_prefix(overrides.find('\'', line) + 1);
+    return std::string(take_until(overrides, '\''));
+}
 
 // What outlasts the runs of one pgbalancer.
 struct Machine {
@@ -26,6 +37,15 @@ struct Machine {
     std::list<OperationProcess> processes = {};
     pid_t last_pid = 0;
     WrongOrder wrong_order = WrongOrder::none;
+    std::string first_other_site = {}; // standby_cluster without the overrides
+    std::string overrides = {};        // only standby_cluster is ever changed
+
+    // WatchdogClient reads the overrides from a real file.
+    void store(const std::string &changes) {
+        overrides = merge_overrides(overrides, changes);
+        std::ofstream(overrides_path(file.work_dir)) << overrides;
+        config.standby_cluster = file.standby_cluster = standby_cluster_in(overrides).value_or(first_other_site);
+    }
 
     void use(Config next) {
         config = std::move(next);
@@ -40,13 +60,15 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
   public:
     Instance(Chance &chance, Machine &machine)
         : segment_(make_segment(machine.config)), machine(machine), shared(*segment_),
-          nodes(shared, machine.config, read_back(machine.saved)), operations({.loop = loop_,
-                                                                               .shared = shared,
-                                                                               .nodes = nodes,
-                                                                               .title = title_,
-                                                                               .config = machine.config,
-                                                                               .launch = launcher()}),
-          health(chance, machine.network, shared,
+          nodes(shared, machine.config, read_back(machine.saved)),
+          operations({.loop = loop_,
+                      .shared = shared,
+                      .nodes = nodes,
+                      .title = title_,
+                      .config = machine.config,
+                      .configure = std::bind_front(&Instance::reload, this),
+                      .launch = launcher()}),
+          health(chance, machine.network, shared, machine.config,
                  {.node_changed = [this](int node) { on_node_report(node); },
                   .synchronous_changed = [this] { has_new_standbys_ = true; }}),
           keeper(chance, machine.network, shared, machine.config, machine.wrong_order),
@@ -135,9 +157,15 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         after_turn();
     }
 
-    // Reads Machine::file.
-    Status reload(const std::string &) override {
+    // Applies the changes, or else reads Machine::file.
+    Status reload(const std::string &changes) override {
         enter();
+        if (!changes.empty()) {
+            machine.store(changes);
+            nodes.configure(machine.config);
+            on_configured();
+            return Ok{};
+        }
         Config next = config_after_reload(machine.config, machine.file);
         for (int node = 0; node < nodes.size(); node++) {
             if (next.backends[node].removed && !machine.config.backends[node].removed &&
@@ -151,10 +179,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         if (machine.network.server_of != before) {
             health.on_other_nodes();
         }
-        if (watchdog_) {
-            watchdog_->on_configured();
-        }
-        on_nodes_changed();
+        on_configured();
         after_turn();
         return Ok{};
     }
@@ -205,6 +230,13 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             return machine.processes.emplace_back(machine.network, std::move(context), segment_, ++machine.last_pid)
                 .pid;
         };
+    }
+
+    void on_configured() {
+        if (watchdog_) {
+            watchdog_->on_configured();
+        }
+        on_nodes_changed();
     }
 
     void on_node_report(int node) {

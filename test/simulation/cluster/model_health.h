@@ -1,7 +1,9 @@
 // model_health.h: stands in for the health process. It asks the model servers, at random moments, and publishes their
-// answers as NodeChecker, ForkReader, PositionSampler and HistoryChecker do. The conclusions are the product's.
+// answers as NodeChecker, ForkReader, PositionSampler, HistoryChecker and OtherSiteWatch do. The conclusions are the
+// product's.
 #pragma once
 
+#include "config/other_site.h"
 #include "failover/conditions.h"
 #include "failover/history.h"
 #include "health/replication/history_checker.h"
@@ -21,8 +23,8 @@ class ModelHealth {
         std::function<void()> synchronous_changed;
     };
 
-    ModelHealth(Chance &chance, Network &network, SharedState &shared, Reports reports)
-        : chance_(chance), network_(network), shared_(shared), reports_(std::move(reports)),
+    ModelHealth(Chance &chance, Network &network, SharedState &shared, const Config &config, Reports reports)
+        : chance_(chance), network_(network), shared_(shared), config_(config), reports_(std::move(reports)),
           nodes_(static_cast<size_t>(network.nodes())), table_(names_of(network)),
           synchronous_(std::in_place, shared, reports_.synchronous_changed) {}
 
@@ -66,6 +68,11 @@ class ModelHealth {
                 compare(node);
             }
         }
+        if (!is_standby_cluster(config_)) {
+            shared_.publish_other_site_state({});
+        } else if (chance_.percent(60)) {
+            watch_other_site();
+        }
     }
 
   private:
@@ -77,6 +84,8 @@ class ModelHealth {
         HistoryEvidence evidence{0, 0};
         int64_t checked_us = 0;
         int64_t silent_since_us = 0;
+        int64_t status_due_us = 0;
+        uint64_t status_generation = 0; // of the nodes, at the last read_status()
         bool is_suspected = true;
     };
 
@@ -109,6 +118,7 @@ class ModelHealth {
         seen.last_check_us = wall_now_us();
         if (network_.answers(index)) {
             take_answer(index);
+            read_status(index);
             seen.outcome = CheckOutcome::answered;
         } else if (network_.misleads && !network_.reaches(index)) {
             seen = {};
@@ -132,7 +142,9 @@ class ModelHealth {
     void take_answer(int index) {
         NodeObservation &seen = nodes_[index].seen;
         const Server &server = network_.server(index);
-        const uint32_t timeline = (server.receives ? server.last() : server.last_replayed()).timeline;
+        const bool keeps_timeline = is_standby_cluster(config_) && server.in_recovery && knows_server(index);
+        const uint32_t timeline = std::max((server.receives ? server.last() : server.last_replayed()).timeline,
+                                           keeps_timeline ? seen.timeline : 0);
         if (!knows_server(index) || seen.outcome != CheckOutcome::answered || !server.in_recovery) {
             seen.history = {};
         }
@@ -148,12 +160,47 @@ class ModelHealth {
         seen.timeline = timeline;
         seen.server = static_cast<uint64_t>(server.started_us);
         seen.receiving = server.receives;
+        seen.source = {};
+        if (server.receives && is_standby_cluster(config_)) {
+            seen.source.host.set(name_of_server(server.source));
+            seen.source.port = 5432;
+        }
         const bool is_disconnected = server.setting(kConninfo).find("/disconnected-by-pgbalancer") != std::string::npos;
         store_answers(shared_, index, is_disconnected ? Answers{{"disconnected", "true"}} : Answers{});
         seen.replication = server.synchronous.needed > 0 ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
         if (!server.in_recovery && shared_.primary_node() == index) {
             note_position(index);
         }
+    }
+
+    // As LoginChecker does. The supervisor compares this status with the other site's history.
+    void read_status(int index) {
+        Node &node = nodes_[index];
+        const uint64_t generation = shared_.nodes_generation();
+        if (is_standby_cluster(config_) &&
+            (std::exchange(node.status_generation, generation) != generation || now_us >= node.status_due_us)) {
+            node.status_due_us = now_us + 10 * kSecond;
+            shared_.publish_logins(
+                index,
+                {.results = {}, .status_monotonic_us = now_us, .server_status = network_.server(index).status()});
+        }
+    }
+
+    void watch_other_site() {
+        OtherSiteState site = shared_.other_site_state();
+        site.contact = OtherSiteState::Contact::silent;
+        for (int number = network_.servers.count(); number < network_.servers.total(); number++) {
+            if (const Server &server = network_.servers[number];
+                server.is_primary() && network_.reaches_server(number)) {
+                site.contact = OtherSiteState::Contact::answers;
+                site.system_identifier = kSystemIdentifier;
+                site.timeline = server.last().timeline;
+                site.lsn = server.last().end_lsn;
+                site.forks = parse_forks(site.timeline, server.history_file());
+                site.answered_monotonic_us = now_us;
+            }
+        }
+        shared_.publish_other_site_state(site);
     }
 
     void note_position(int index) {
@@ -180,7 +227,7 @@ class ModelHealth {
         Node &node = nodes_[index];
         shared_.publish_observation(index, node.seen);
         const auto facts = [](const NodeObservation &seen) {
-            return std::tie(seen.outcome, seen.in_recovery, seen.timeline, seen.receiving, seen.server);
+            return std::tie(seen.outcome, seen.in_recovery, seen.timeline, seen.receiving, seen.server, seen.source);
         };
         if (must_report || facts(node.seen) != facts(node.reported) || node.seen.lsn < node.reported.lsn ||
             node.seen.history != node.reported.history) {
@@ -202,7 +249,11 @@ class ModelHealth {
             table_.forget(index);
             synchronous_->note_lost(index);
         } else {
-            const PositionSample answer = position_of(index);
+            PositionSample answer = position_of(index);
+            if (index == table_.primary() && shared_.has_standby_leader()) { // it has the primary's place
+                answer.in_recovery = !answer.in_recovery;
+                answer.flushed_lsn = answer.lsn;
+            }
             table_.take(index, answer);
             synchronous_->take_standby(index, answer);
             if (index == table_.primary() && !server.in_recovery) {
@@ -252,23 +303,31 @@ class ModelHealth {
             return seen.outcome == CheckOutcome::answered && seen.in_recovery == in_recovery &&
                    network_.answers(asked) && network_.server(asked).in_recovery == in_recovery;
         };
-        if (primary < 0 || !is_in_role(index, true) || !is_in_role(primary, false)) {
+        const bool has_leader = shared_.has_standby_leader();
+        if (has_leader && index == primary) {
+            node.seen.history = {};
+            return publish(index, false);
+        }
+        if (primary < 0 || !is_in_role(index, true) || !is_in_role(primary, has_leader)) {
             return;
         }
         const NodeObservation &source_seen = nodes_[primary].seen;
-        if (node.seen.history.primary != primary || node.seen.history.timeline != source_seen.timeline) {
-            node.evidence = HistoryEvidence(source_seen.timeline, now_us);
+        if (node.seen.history.primary != primary || node.seen.history.timeline != source_seen.timeline ||
+            node.evidence.is_of_standby_leader() != has_leader) {
+            node.evidence = HistoryEvidence(source_seen.timeline, now_us, has_leader);
         }
         const Server &standby = network_.server(index);
         const Server &source = network_.server(primary);
         const uint64_t replayed_lsn = standby.last_replayed().end_lsn;
+        const bool is_ahead_of_leader = has_leader && replayed_lsn > source.last().end_lsn;
         node.evidence.take_checks(node.seen, source_seen);
-        node.evidence.take_comparison({.replayed_lsn = replayed_lsn,
-                                       .received_lsn = standby.has_asked_for_wal ? standby.last().end_lsn : 0,
-                                       .timeline = standby.last().timeline},
-                                      {.differs = !source.has(standby.data.replayed - 1, standby.last_replayed().id),
-                                       .caught_up = replayed_lsn == source.last().end_lsn},
-                                      now_us);
+        node.evidence.take_comparison(
+            {.replayed_lsn = replayed_lsn,
+             .received_lsn = standby.has_asked_for_wal ? standby.last().end_lsn : 0,
+             .timeline = standby.last().timeline},
+            {.differs = !is_ahead_of_leader && !source.has(standby.data.replayed - 1, standby.last_replayed().id),
+             .caught_up = replayed_lsn == source.last().end_lsn},
+            now_us);
         const StandbyHistory history{
             .primary = primary, .timeline = source_seen.timeline, .verdict = node.evidence.verdict()};
         if (history != node.seen.history) {
@@ -283,6 +342,7 @@ class ModelHealth {
     Chance &chance_;
     Network &network_;
     SharedState &shared_;
+    const Config &config_;
     Reports reports_;
     std::vector<Node> nodes_;
     PositionTable table_;

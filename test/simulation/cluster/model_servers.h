@@ -5,6 +5,7 @@
 #pragma once
 
 #include "common/log.h"
+#include "common/text.h"
 #include "pgclient/conninfo.h"
 #include "pgclient/server_text.h"
 #include "shm/node_layout.h"
@@ -13,6 +14,7 @@
 #include <bit>
 #include <cstdint>
 #include <fmt/core.h>
+#include <functional>
 #include <initializer_list>
 #include <map>
 #include <memory>
@@ -91,8 +93,9 @@ struct Server {
     bool in_recovery = true;
     Settings loaded;         // as sessions see them
     bool must_load = false;  // a reload has been requested
-    bool must_apply = false; // replication has not noticed `loaded` yet, which gives the next three fields
+    bool must_apply = false; // replication has not noticed `loaded` yet, which gives the next four fields
     int source = -1;
+    std::string hosts; // with target_session_attrs=read-write, the source is the first primary among these
     SynchronousNames synchronous;
     bool is_quorum = false;
     bool commits_wait = false;       // the checkpointer has loaded a list of synchronous standbys
@@ -165,7 +168,8 @@ class Servers {
   public:
     // `standby_names` is synchronous_standby_names in every server's postgresql.conf.
     Servers(Chance &chance, int count, std::string standby_names)
-        : standby_names(std::move(standby_names)), chance_(chance), servers_(static_cast<size_t>(count)) {
+        : standby_names(std::move(standby_names)), chance_(chance), servers_(static_cast<size_t>(count)),
+          count_(count) {
         servers_[0].in_recovery = servers_[0].data.is_standby = false;
         for (int i = 0; i < count; i++) {
             servers_[i].started_us = now_us - kSecond - i;
@@ -187,7 +191,17 @@ class Servers {
     std::string violation;
     std::vector<Commit> ledger;
 
-    int count() const { return static_cast<int>(servers_.size()); }
+    std::optional<Commit> last_acknowledged;
+    int64_t link_cut_until_us = 0;                // nothing passes between the sites
+    std::function<void(int number)> on_promotion; // an operation is about to make this standby a primary
+
+    int count() const { return count_; }
+    // Includes the servers of the other site, which come last.
+    int total() const { return static_cast<int>(servers_.size()); }
+    bool are_linked(int one, int other) const {
+        return (one < count_) == (other < count_) || now_us >= link_cut_until_us;
+    }
+    void add_to_other_site() { servers_.emplace_back().started_us = now_us - 2 * kSecond - total(); }
     Server &operator[](int number) { return servers_[static_cast<size_t>(number)]; }
 
     void violate(const std::string &what) {
@@ -201,7 +215,7 @@ class Servers {
     // ---- What servers do by themselves ----
 
     void turn() {
-        for (int i = 0; i < count(); i++) {
+        for (int i = 0; i < total(); i++) {
             Server &server = servers_[i];
             serve_keepers(i);
             if (server.must_load) {
@@ -216,7 +230,7 @@ class Servers {
                 append(i); // a checkpoint, or vacuum
             }
         }
-        for (int i = 0; i < count(); i++) {
+        for (int i = 0; i < total(); i++) {
             if (servers_[i].is_standby()) {
                 run_standby(i);
             }
@@ -252,6 +266,15 @@ class Servers {
         return server.is_standby() && server.receives && server.source == source;
     }
 
+    int first_primary_among(std::string_view hosts) const {
+        while (!hosts.empty()) {
+            if (const int number = number_of_server(take_until(hosts, ',')); servers_[number].is_primary()) {
+                return number;
+            }
+        }
+        return -1;
+    }
+
     int num_sync(int primary) const { return static_cast<int>(servers_[primary].synchronous.needed); }
 
     // Returns a bit for each standby that is `sync` or `quorum` in the primary's pg_stat_replication.
@@ -278,6 +301,7 @@ class Servers {
             return false;
         }
         commit.acknowledged_us = now_us;
+        last_acknowledged = commit;
         if (keeps_commits) {
             ledger.push_back(commit);
         }
@@ -303,7 +327,7 @@ class Servers {
         if (servers_[number].is_primary()) {
             append(number);
             servers_[number].data.wal.back().is_shutdown = true;
-            for (int i = 0; i < count(); i++) {
+            for (int i = 0; i < total(); i++) {
                 if (streams(i, number) && can_stream(i)) {
                     servers_[i].data.wal = servers_[number].data.wal;
                 }
@@ -445,7 +469,10 @@ class Servers {
     void apply(int number) {
         Server &server = servers_[number];
         if (std::exchange(server.must_apply, false)) {
-            const int source = number_of_server(conninfo_address(server.setting(kConninfo))->host);
+            const std::string host = conninfo_address(server.setting(kConninfo))->host;
+            const bool seeks_primary = server.setting(kConninfo).find("read-write") != std::string::npos;
+            const int source = !seeks_primary ? number_of_server(host) : host == server.hosts ? server.source : -1;
+            server.hosts = seeks_primary ? host : "";
             server.receives = std::exchange(server.source, source) == source && server.receives;
             server.synchronous = parse_synchronous_names(server.setting(kStandbyNames));
             server.is_quorum = server.setting(kStandbyNames).starts_with("ANY");
@@ -474,7 +501,7 @@ class Servers {
     bool reaches_source(int number) const {
         const Server &server = servers_[number];
         return server.source >= 0 && server.source != number && servers_[server.source].state == Server::up &&
-               now_us >= server.cut_off_until_us;
+               now_us >= server.cut_off_until_us && are_linked(number, server.source);
     }
     bool can_stream(int number) const {
         return reaches_source(number) && servers_[servers_[number].source].has_all_of(servers_[number]);
@@ -486,6 +513,9 @@ class Servers {
         if (server.is_promoting && now_us >= server.stuck_until_us && chance_.percent(70)) {
             promote(number, false);
             return;
+        }
+        if (!server.receives && !server.hosts.empty()) {
+            server.source = first_primary_among(server.hosts);
         }
         if (server.has_asked_for_wal && reaches_source(number)) {
             // A WAL receiver fetches the history files even if it cannot stream.
@@ -509,6 +539,7 @@ class Servers {
 
     Chance &chance_;
     std::vector<Server> servers_;
+    int count_;
     uint32_t last_id_ = 0;
 };
 
@@ -529,7 +560,10 @@ struct Network {
         return node == server_of.end() ? -1 : static_cast<int>(node - server_of.begin());
     }
     Server &server(int node) const { return servers[server_of[node]]; }
-    bool reaches(int node) const { return now_us >= cut_off_until_us[server_of[node]]; }
+    bool reaches(int node) const { return reaches_server(server_of[node]); }
+    bool reaches_server(int server) const {
+        return now_us >= cut_off_until_us[server] && servers.are_linked(0, server);
+    }
     bool answers(int node) const { return server_of[node] >= 0 && reaches(node) && server(node).state == Server::up; }
 };
 

@@ -52,6 +52,7 @@ struct Statement {
     // ---- Settings ----
 
     Answer setting() { return row(server.setting(literal_after("current_setting("))); }
+    Answer standby_names() { return row(server.setting(kStandbyNames)); }
     Answer altered() {
         const auto entry = server.data.altered.find(literal_after("lower(name) = "));
         return entry == server.data.altered.end() ? row(0, "") : row(1, entry->second);
@@ -86,6 +87,7 @@ struct Statement {
     }
     Answer timeline() { return on_primary(row(fmt::format("{:08X}", server.last().timeline))); }
     Answer wal_layout() { return on_primary(row(fmt::format("{:08X}", server.last().timeline), 16 << 20, 8192)); }
+    Answer wal_sizes() { return row(8192, 16 << 20); }
     Answer flushed_lsn() { return on_primary(row(lsn_text(server.last().end_lsn))); }
     Answer flushed_bytes() { return on_primary(row(server.last().end_lsn)); }
     Answer received_bytes() { return row(received()); }
@@ -129,6 +131,7 @@ struct Statement {
     }
     Answer conninfo_and_receiver() { return row(server.setting(kConninfo), server.receives ? 1 : 0); }
     Answer has_receiver() { return server.receives ? row(1) : Rows(); }
+    Answer sender() { return server.receives ? row(name_of_server(server.source), 5432) : Rows(); }
     Answer kill_receiver() {
         server.receives = false;
         return Rows();
@@ -156,6 +159,7 @@ struct Statement {
         if (now_us < servers.promotions_fail_until_us) {
             return Error{"could not create file \"promote\"", "53100"};
         }
+        servers.on_promotion(number);
         server.is_promoting = true;
         return row(true);
     }
@@ -171,6 +175,7 @@ struct Statement {
     }
     Answer has_standby_signal() { return row(server.data.is_standby); }
     Answer remove_standby_signal() {
+        servers.on_promotion(number);
         server.data.is_standby = false;
         return Rows();
     }
@@ -182,6 +187,17 @@ struct Statement {
         servers.shut_down(number);
         servers.start(number);
         return Rows();
+    }
+
+    // ---- Replication commands ----
+
+    Answer read_only() { return row(server.in_recovery ? "on" : "off"); }
+    Answer history() { return row("", server.history_file()); }
+    // A standby names the timeline that it replays, and its position on that timeline.
+    Answer identity() {
+        const WalRecord &replayed = server.last_replayed();
+        const uint64_t lsn = std::max(replayed.end_lsn, server.last().timeline == replayed.timeline ? received() : 0);
+        return row(kSystemIdentifier, replayed.timeline, lsn_text(lsn), "");
     }
 
     static constexpr int kVersion = 170000;
@@ -216,12 +232,16 @@ inline constexpr StatementKind kStatements[] = {
     {"CHECKPOINT", &Statement::write, true},
     {"pg_logical_emit_message", &Statement::write, true},
     {"SELECT w.sender_host", &Statement::last_message},
+    {"SELECT sender_host", &Statement::sender},
+    {"SELECT 1 FROM pg_catalog.pg_stat_wal_receiver", &Statement::has_receiver},
     {"SELECT status = 'streaming'", &Statement::receiver},
     {"(SELECT pid FROM pg_catalog.pg_stat_wal_receiver)", &Statement::conninfo_and_receiver},
     {"pg_stat_wal_receiver WHERE pid", &Statement::has_receiver},
     {"EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver)", &Statement::role_and_idle},
     {"name = 'wal_receiver_timeout'", &Statement::timeout_source},
     {"string_agg(application_name, ", &Statement::names_and_senders},
+    {"SELECT application_name FROM", &Statement::no_rows}, // each standby has the name of its node
+    {"SHOW synchronous_standby_names", &Statement::standby_names},
     {"string_agg(pid::text", &Statement::no_slow_sender},
     {"|| r.application_name ||", &Statement::null},
     {"'RestoreCommand'", &Statement::startup_process},
@@ -237,7 +257,9 @@ inline constexpr StatementKind kStatements[] = {
     {"SELECT s.system_identifier", &Statement::slot_user},
     {"recovery(), pg_catalog.current_setting('primary_slot_name')", &Statement::role_and_slot},
     {"current_setting('primary_slot_name')", &Statement::null},
+    {"'max_slot_wal_keep_size'", &Statement::null},
     {"SELECT slot_name", &Statement::no_rows},
+    {"SELECT wal_block_size,", &Statement::wal_sizes},
     {"bytes_per_wal_segment", &Statement::wal_layout},
     {"left(pg_catalog.pg_walfile_name", &Statement::timeline},
     {"pg_read_binary_file", &Statement::end_of_wal},
@@ -252,6 +274,9 @@ inline constexpr StatementKind kStatements[] = {
     {"current_setting('primary_conninfo')", &Statement::setting},
     {"SELECT pg_catalog.pg_is_in_recovery()", &Statement::role},
     {"SELECT 1", &Statement::null},
+    {"SHOW transaction_read_only", &Statement::read_only},
+    {"IDENTIFY_SYSTEM", &Statement::identity},
+    {"TIMELINE_HISTORY", &Statement::history},
 };
 
 // Returns null for an unknown statement.

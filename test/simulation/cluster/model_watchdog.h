@@ -16,6 +16,7 @@ class ModelWatchdog {
 
     int leader() const { return leader_; }
     const SavedPromise &agreed_promise() const { return promise_; }
+    const std::string &agreed_overrides() const { return overrides_; }
     int elections() const { return static_cast<int>(term_); }
     // Returns since when all pgbalancers have been running and connected, under the same leader.
     int64_t all_connected_since_us() const { return all_connected_since_us_; }
@@ -139,6 +140,9 @@ class ModelWatchdog {
         if (proposal->command.find("holders") != std::string::npos) {
             promise_ = read_agreed(text_)->state.nodes.promise;
         }
+        if (proposal->command.find("parameters") != std::string::npos) {
+            overrides_ = read_agreed(text_)->state.parameters;
+        }
         return ProposedBody{.tag = proposal->tag,
                             .outcome = is_applied ? ProposalOutcome::in_force : ProposalOutcome::outdated,
                             .revision = state_.revision()};
@@ -213,6 +217,7 @@ class ModelWatchdog {
     AgreedState state_;
     std::string text_ = state_.text();
     SavedPromise promise_;
+    std::string overrides_;
     uint64_t index_ = 0;
     uint64_t term_ = 0;
     int leader_ = -1;

@@ -140,9 +140,17 @@ class OperationProcess final : private Surroundings {
 
     // ---- Statements ----
 
-    bool reaches(int server) const { return !is_killed_ && now_us >= network_.cut_off_until_us[server]; }
+    bool reaches(int server) const { return !is_killed_ && network_.reaches_server(server); }
 
     void query(std::span<ServerQuery> queries, std::chrono::milliseconds timeout) override {
+        ask(server_of_, queries, timeout);
+    }
+    void query_other_site(std::span<ServerQuery> queries, const ServerLogin &,
+                          std::chrono::milliseconds timeout) override {
+        ask({servers_.count(), servers_.count() + 1}, queries, timeout);
+    }
+
+    void ask(const std::vector<int> &server_of, std::span<ServerQuery> queries, std::chrono::milliseconds timeout) {
         end_step(Step::asks);
         const int64_t deadline_us = now_us + timeout.count() * kMs;
         std::vector<ServerQuery *> open;
@@ -151,7 +159,7 @@ class OperationProcess final : private Surroundings {
             open.push_back(&query);
         }
         do {
-            std::erase_if(open, [this](ServerQuery *query) { return deliver(*query); });
+            std::erase_if(open, [&](ServerQuery *query) { return deliver(server_of[query->node], *query); });
             if (open.empty()) {
                 return;
             }
@@ -159,15 +167,8 @@ class OperationProcess final : private Surroundings {
         } while (now_us < deadline_us);
     }
 
-    void query_other_site(std::span<ServerQuery> queries, const ServerLogin &, std::chrono::milliseconds) override {
-        for (ServerQuery &query : queries) {
-            query.answer = Error{"no connection"};
-        }
-    }
-
     // Returns false if the statement has not reached its server.
-    bool deliver(ServerQuery &query) {
-        const int number = server_of_[query.node];
+    bool deliver(int number, ServerQuery &query) {
         if (!reaches(number)) {
             return false;
         }
@@ -219,6 +220,9 @@ class OperationProcess final : private Surroundings {
             return recover(number, command);
         }
         Server &server = servers_[number];
+        if (action == "resume") {
+            servers_.on_promotion(number);
+        }
         server.data.is_standby = action == "restart" ? server.data.is_standby : action == "start";
         return action == "resume" && server.is_primary() ? Ok{} : restart(number, command);
     }
@@ -274,7 +278,8 @@ class OperationProcess final : private Surroundings {
         servers_.crash(number);
         servers_[number].boots_at_us = 0;
         note_change(number);
-        if (is_killed_ || !command.keep_running() || servers_[primary].state != Server::up) {
+        if (is_killed_ || !command.keep_running() || servers_[primary].state != Server::up ||
+            !servers_.are_linked(number, primary)) {
             return Error{"has failed"};
         }
         servers_.crash(number);

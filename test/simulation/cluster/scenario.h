@@ -29,8 +29,13 @@ enum class Trouble {
     count
 };
 
-// A sequence of events that random trouble rarely produces. The cluster has three pgbalancers.
-enum class Script { none, only_leader_sees_primary_starting, lost_primary_starts_before_restart };
+// A sequence of events that random trouble rarely produces. All but the first need three pgbalancers.
+enum class Script {
+    none,
+    primary_is_never_seen,
+    only_leader_sees_primary_starting,
+    lost_primary_starts_before_restart
+};
 
 struct Plan {
     unsigned seed;
@@ -39,12 +44,13 @@ struct Plan {
     WrongOrder wrong_order = WrongOrder::none;
     int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
     Script script = Script::none; // if set, replaces the random trouble
+    bool has_other_site = false;  // see site_scenario.h
 };
 
-class Scenario final : private Cluster {
+class Scenario : protected Cluster {
   public:
     Scenario(const Plan &plan, Totals &totals)
-        : Cluster(plan.seed, plan.is_managed, plan.script != Script::none, totals), plan_(plan) {
+        : Cluster(plan.seed, plan.is_managed, plan.script > Script::primary_is_never_seen, totals), plan_(plan) {
         const unsigned seed = plan.seed;
         const bool differs = has_peers() && chance_.percent(30);
         for (int number = 0; number < std::ssize(instances_); number++) {
@@ -87,6 +93,10 @@ class Scenario final : private Cluster {
     std::string run() {
         TRACE("{} servers, {} pgbalancers; synchronous_standby_names = '{}'", servers_.count(), instances_.size(),
               servers_.standby_names);
+        if (plan_.script == Script::primary_is_never_seen) {
+            cut_off_server(0, -1, INT64_MAX);
+            servers_.crash(0);
+        }
         run_until([this] { return commits_ >= 2 && (!is_managed_ || servers_.keeps_commits); }, 10 * kSecond);
         if (plan_.crash_step > 0) {
             change_primary();
@@ -97,14 +107,19 @@ class Scenario final : private Cluster {
         } else {
             make_random_trouble();
         }
-        heal();
+        repair();
+        await_writes();
+        return finish();
+    }
+
+  protected:
+    std::string finish() {
         totals_.overwrites += servers_.overwrites;
         totals_.commits += commits_;
         totals_.elections += watchdog_.elections();
         return servers_.violation;
     }
 
-  private:
     // ---- The cluster ----
 
     SynchronousMode usual_mode() const {
@@ -266,7 +281,7 @@ class Scenario final : private Cluster {
         return involved >= 0 && chance_.percent(60) ? involved : server;
     }
 
-    void make_trouble(int involved) {
+    virtual void make_trouble(int involved) {
         const Trouble trouble = troubles_[chance_.below(troubles_.size())];
         const int server = choose_server(involved);
         const int any = chance_.below(servers_.count());
@@ -466,6 +481,7 @@ class Scenario final : private Cluster {
         }
         ClusterOperations &operations = instance->operations;
         if (kind == Trouble::request_force || kind == Trouble::request_promotion) {
+            may_promote_ = true;
             for (int server = 0; server < servers_.count(); server++) {
                 servers_[server].restart_ends_us = 0; // an operator need not wait for an interrupted restart
             }
@@ -499,7 +515,7 @@ class Scenario final : private Cluster {
         if (instance.nodes.primary() >= 0) {
             return;
         }
-        is_overruled_ = true;
+        is_overruled_ = may_promote_ = true;
         if (!instance.machine.network.server(node).is_primary()) {
             note_request(fmt::format("promote {} --force", node),
                          instance.operations.promote(node, {.force = true}).message);
@@ -516,7 +532,7 @@ class Scenario final : private Cluster {
 
     // ---- The end ----
 
-    void heal() {
+    void repair() {
         TRACE("all is repaired");
         servers_.promotions_fail_until_us = 0;
         for (int server = 0; server < servers_.count(); server++) {
@@ -529,6 +545,9 @@ class Scenario final : private Cluster {
             watchdog_.cut_off(number, 0);
         }
         run_until([] { return false; }, 5 * kSecond); // auto_recovery begins within this time
+    }
+
+    void await_writes() {
         const auto takes_writes = [this, before = commits_] {
             undo_restrictions();
             return commits_ >= before + 2;
