@@ -57,12 +57,18 @@ class SiteFollowing {
     // The order in which nodes are tried as the leader. A primary comes first, because it must stop in any case.
     enum class Rank { primary, leader, standby, diverged, silent };
 
+    // Only a comparison of the WAL shows that both sites have begun the same timeline at the same position.
+    bool has_diverged(const OwnServer &server) const {
+        return source_ &&
+               (needs_rewind(server.history, *source_) || facts_of(op_.shared, op_.config, server.node).diverged);
+    }
+
     Rank rank(const OwnServer &server) const {
-        return !server.answers                                     ? Rank::silent
-               : server.history.is_primary                         ? Rank::primary
-               : source_ && needs_rewind(server.history, *source_) ? Rank::diverged
-               : server.node == op_.operation.old_primary          ? Rank::leader
-                                                                   : Rank::standby;
+        return !server.answers                            ? Rank::silent
+               : server.history.is_primary                ? Rank::primary
+               : has_diverged(server)                     ? Rank::diverged
+               : server.node == op_.operation.old_primary ? Rank::leader
+                                                          : Rank::standby;
     }
 
     bool can_follow(const OwnServer &server) const {
@@ -239,8 +245,8 @@ class SiteFollowing {
             if (can_follow(server)) {
                 continue;
             }
-            const bool has_diverged = rank(server) == Rank::diverged;
-            const Status made = may_recover(server) ? recover_node(op_, server.node, leader, has_diverged, saved_wal_)
+            const bool diverged = rank(server) == Rank::diverged;
+            const Status made = may_recover(server) ? recover_node(op_, server.node, leader, diverged, saved_wal_)
                                                     : Error{server.answers ? "it needs recovery" : "it is down"};
             note(made ? "" : fmt::format("{} does not follow: {}", op_.name(server.node), made.error().message));
         }
