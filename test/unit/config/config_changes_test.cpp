@@ -182,6 +182,9 @@ std::string other_value(const Parameter &parameter) {
     if (parameter.name == "max_pool" || parameter.name == "max_client_conn") {
         return "100"; // within the room that the start provides
     }
+    if (parameter.name == "server_parameters") {
+        return R"('{"work_mem":"8MB"}')";
+    }
     if (parameter.name == "backend_discovery") {
         return "'patroni:http://other'";
     }
@@ -203,7 +206,10 @@ TEST(each_parameter_is_compared_and_merged) {
             continue;
         }
         const std::string name = ParameterRef{&parameter, parameter.numbered() == Numbered::cancel_peer ? 1 : 0}.name();
-        const ConfigLoad next = load_conf(base + name + " = " + other_value(parameter) + "\n");
+        const std::string line = name + " = " + other_value(parameter) + "\n";
+        const ConfigLoad next = name == "server_parameters" // no file may set it
+                                    ? load_config_layers({{{Layer::file, base}, {Layer::override, line}}}, kConfPath)
+                                    : load_conf(base + line);
         if (!next.config) {
             fail_msg("%s", problems_of(next).c_str());
         }

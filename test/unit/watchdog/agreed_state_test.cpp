@@ -229,7 +229,7 @@ TEST(unknown_parts_and_invalid_values_are_ignored) {
     assert_true(agreed->state.nodes.epoch == 0 && agreed->state.nodes.primary == kNoNodeNumber);
     assert_true(agreed->state.nodes.nodes.empty());
     assert_true(!agreed->state.nodes.history.promotion.is_promised());
-    assert_true(agreed->state.operation.published.kind == OperationKind::restart);
+    assert_true(agreed->state.operation.published.kind == OperationKind::follow); // the last known kind
     assert_int_equal(agreed->events.size(), 2);
     assert_false(nonsense);
 }
