@@ -17,9 +17,10 @@ from .waiting import await_condition
 
 
 class Link:
-    """Gives servers a second port, at which the other site reaches them."""
+    """Gives servers a second port, at which the other site reaches them. Data that contains `slow_text` takes 0.1 s."""
 
     def __init__(self) -> None:
+        self.slow_text: bytes | None = None
         self._lock = threading.Lock()
         self._is_cut = False
         self._is_closed = threading.Event()
@@ -79,6 +80,8 @@ class Link:
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
+                if self.slow_text and self.slow_text in data:
+                    self._is_closed.wait(0.1)
                 target.sendall(data)
         self._shut_down(source, target)
 

@@ -1,5 +1,6 @@
 #include "failover/operations/site_steps.h"
 
+#include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
 #include "failover/node_slots.h"
@@ -16,6 +17,7 @@ namespace {
 
 constexpr auto kStreamPoll = 20ms;
 constexpr int kStreamPollsPerWake = 10;
+constexpr auto kLastingReceiverTime = 2s;
 // A WAL receiver ignores connect_timeout. Without this limit, a dead machine would keep it from the next host for
 // minutes.
 constexpr const char *kSiteTcpTimeoutMs = "10000";
@@ -189,11 +191,23 @@ Status point_at_server(RunningOperation &op, int node, const ServerAddress &serv
     return conninfo ? set_primary(op, node, *conninfo, "") : conninfo.error();
 }
 
+// A WAL receiver also shows as streaming until its request is refused. So it must have had a message, which makes the
+// two times differ, or must last: an idle primary sends nothing at the start of a segment.
 bool await_streaming(RunningOperation &op, int node, std::chrono::milliseconds timeout) {
     bool streams = false;
     int polls = 0;
+    std::string pid;
+    std::chrono::nanoseconds seen_since{0};
     const auto is_over = [&] {
-        streams = bool(op.query_row(node, "SELECT 1 FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming'"));
+        const auto row = op.query_row(node,
+                                      "SELECT pid, last_msg_send_time <> last_msg_receipt_time FROM "
+                                      "pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming'",
+                                      2);
+        if (row && row->front() != pid) {
+            pid = row->front();
+            seen_since = monotonic_now();
+        }
+        streams = row && (row->back() == "t" || monotonic_now() - seen_since >= kLastingReceiverTime);
         if (!streams && ++polls % kStreamPollsPerWake == 0) { // a reload wakes a standby before its next attempt
             (void)reload_server(op, node);
         }

@@ -131,6 +131,7 @@ struct Statement {
     }
     Answer conninfo_and_receiver() { return row(server.setting(kConninfo), server.receives ? 1 : 0); }
     Answer has_receiver() { return server.receives ? row(1) : Rows(); }
+    Answer working_receiver() { return server.receives ? row(1, true) : Rows(); }
     Answer sender() { return server.receives ? row(name_of_server(server.source), 5432) : Rows(); }
     Answer kill_receiver() {
         server.receives = false;
@@ -233,7 +234,7 @@ inline constexpr StatementKind kStatements[] = {
     {"pg_logical_emit_message", &Statement::write, true},
     {"SELECT w.sender_host", &Statement::last_message},
     {"SELECT sender_host", &Statement::sender},
-    {"SELECT 1 FROM pg_catalog.pg_stat_wal_receiver", &Statement::has_receiver},
+    {"SELECT pid, last_msg_send_time", &Statement::working_receiver},
     {"SELECT status = 'streaming'", &Statement::receiver},
     {"(SELECT pid FROM pg_catalog.pg_stat_wal_receiver)", &Statement::conninfo_and_receiver},
     {"pg_stat_wal_receiver WHERE pid", &Statement::has_receiver},

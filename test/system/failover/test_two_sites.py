@@ -145,6 +145,28 @@ def test_a_follower_is_recovered_from_the_leader_and_the_leader_from_the_other_s
     assert sites.cluster.await_same_rows("written") == 1
 
 
+def test_a_leader_whose_wal_is_gone_is_copied_anew(sites):
+    primary, b = sites.a.nodes[0], sites.b
+    b.start(standby_cluster=sites.a.address)
+    b.await_shown("standby_leader", "standby")
+    await_senders(primary, {"server1": None, "standby_cluster": "pgbalancer_site"})
+    sites.link.cut()
+    primary.query("ALTER SYSTEM SET wal_keep_size = 0")
+    primary.query("ALTER SYSTEM SET max_slot_wal_keep_size = 0")
+    primary.query("SELECT pg_reload_conf()")
+    for count in 1, 2, 3:
+        primary.query("INSERT INTO written VALUES (1)")
+        primary.query("SELECT pg_switch_wal()")
+        await_condition(lambda: sites.a.nodes[1].scalar("SELECT count(*) FROM written") == count)
+        primary.query("CHECKPOINT")
+    sites.link.slow_text = b"has already been removed"  # until this error arrives, the WAL receiver shows as streaming
+    sites.link.mend()
+    await_condition(lambda: "has already been removed" in b.nodes[0].log_text(), 30, "the WAL is gone")
+
+    run(b, "nodes", "recover", 0, "--force")
+    await_condition(lambda: b.nodes[0].scalar("SELECT count(*) FROM written") == 3)
+
+
 def test_the_leader_keeps_wal_for_a_follower_that_is_down(sites):
     leader, follower = sites.b.nodes
     sites.b.start(standby_cluster=sites.a.address)
