@@ -238,7 +238,7 @@ Status ParameterServers::try_value(const std::string &name, const ServerValue &v
     if (value && is_same_entry(name, value, former)) {
         return Ok{};
     }
-    const Status written = write(primary, name, value);
+    Status written = write(primary, name, value);
     if (!written && !written.error().sqlstate.empty()) {
         return written;
     }
