@@ -151,7 +151,8 @@ void clean_up_slots(RunningOperation &op, int primary) {
             if (keeps_node_slots(op.config) && (name.starts_with(kNodeSlotPrefix) || name.starts_with(kSiteSlotName))) {
                 continue;
             }
-            if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
+            // Another site streams only from the primary. Its slot on a former primary would hold back VACUUM.
+            if (name.starts_with(kSiteSlotName) || std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
                 drop_idle_slots(op, standby.node, "slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
                 log_at(LogLevel::warning,

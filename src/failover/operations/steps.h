@@ -264,7 +264,8 @@ Status set_slot(RunningOperation &op, int node, const std::string &name);
 void drop_unused_slot(RunningOperation &op, int source, const std::string &name);
 
 // Cleans up inactive slots on standbys, which only retain WAL. Drops the slots of servers that now receive from the
-// primary, and logs a warning about the others. Also drops a former primary's failover slots.
+// primary, and logs a warning about the others. Also drops a former primary's failover slots, and without use_slots the
+// slot of another site.
 void clean_up_slots(RunningOperation &op, int primary);
 
 // ---- failover_slots.cpp ----

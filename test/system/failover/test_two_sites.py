@@ -145,6 +145,14 @@ def test_a_follower_is_recovered_from_the_leader_and_the_leader_from_the_other_s
     assert sites.cluster.await_same_rows("written") == 1
 
 
+def test_a_switchover_without_use_slots_drops_the_other_sites_slot_on_the_old_primary(sites):
+    a = sites.a
+    sites.start(use_slots="off")
+    await_senders(a.nodes[0], {"server1": None, "standby_cluster": "pgbalancer_site"})
+    run(a, "switchover", 1)
+    assert "pgbalancer_site" not in slots(a.nodes[0])
+
+
 def test_a_leader_whose_wal_is_gone_is_copied_anew(sites):
     primary, b = sites.a.nodes[0], sites.b
     b.start(standby_cluster=sites.a.address)
