@@ -15,6 +15,12 @@ void NodeTable::forget_history() {
     update_status();
 }
 
+void NodeTable::accept_history_of(int index) {
+    if (lineage_.history.is_standby_site) {
+        lineage_.history = advance_with_leader(lineage_.history, server_history(index), true);
+    }
+}
+
 // Returns true if the node is published in the primary's role. Like a primary, a lost leader has it until its
 // replacement.
 bool NodeTable::is_standby_leader(int index, NodeStatus status) const {

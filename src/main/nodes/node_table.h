@@ -137,6 +137,8 @@ class NodeTable {
     void appoint_leader(uint64_t site);
     // Called when the site has been told to follow, because its servers may then be rewound.
     void forget_history();
+    // Called when a takeover has chosen its node, which may have another history than the last standby leader.
+    void accept_history_of(int index);
     int last_leader() const; // the standby leader, also while it is lost; -1 = none was set up
     // Called when the node has been rebuilt as a standby and restarted. Forgets its earlier losses and its probation.
     void recovered(int index);

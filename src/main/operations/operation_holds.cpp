@@ -141,6 +141,9 @@ void ClusterOperations::on_promoting(const OperationReportBody &report) {
     if (operation_.kind == OperationKind::takeover && record_.hold == 0) {
         take_step(OperationStep::hold);
     }
+    if (operation_.kind == OperationKind::takeover) {
+        parts_.nodes.accept_history_of(report.node);
+    }
     request_ = report;
     parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
     if (is_standby_cluster(parts_.config)) {

@@ -42,7 +42,8 @@ bool is_wanted(std::string_view mode) {
 // Returns the number of seeds, each of which has run as a variant of `plan`.
 int run_seeds(const char *mode, Plan plan, unsigned usual_count, Totals &totals) {
     const unsigned first = from_environment("SIMULATION_SEED", 1);
-    const int count = static_cast<int>(from_environment("SIMULATION_SCHEDULES", usual_count));
+    const int schedules = static_cast<int>(from_environment("SIMULATION_SCHEDULES", usual_count));
+    const int count = plan.has_other_site ? (schedules + 3) / 4 : schedules; // a site's schedule is longer
     const bool shows = from_environment("SIMULATION_SHOWS", 0) != 0;
     int wrong = 0;
     for (plan.seed = first; plan.seed < first + count; plan.seed++) {
@@ -88,7 +89,7 @@ TEST(a_second_site_takes_over_only_on_request) {
         return;
     }
     Totals totals;
-    const int count = run_seeds("site", {.seed = 0, .has_other_site = true}, 20, totals);
+    const int count = run_seeds("site", {.seed = 0, .has_other_site = true}, 80, totals);
     print_message("%d takeovers, %d times a site was followed, %d planned swaps, %d planned crashes\n",
                   totals.takeovers, totals.follows, totals.swaps, totals.planned_crashes);
     if (count >= 20) {
@@ -171,6 +172,8 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {14383, true}, // a standby still points at a successor after its promotion was given up
         {18719}, // a restored primary restarts at the position that it had lost, and a standby has the lost commit
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
+        // A takeover chooses a node whose history skips the last standby leader's timeline.
+        {.seed = 73, .is_managed = true, .has_other_site = true},
     };
     for (unsigned seed = 1; seed <= 10; seed++) {
         if (seed <= 3) {

@@ -297,7 +297,8 @@ class OperationProcess final : private Surroundings {
         }
         lost_ = server_of_[lost];
         // A single pgbalancer relies on the lock on work_dir instead, which a killed process does not hold.
-        if (context_.needs_permission && context_.operation.old_primary >= 0 &&
+        // In a standby cluster, a failover promotes no server.
+        if (context_.needs_permission && context_.operation.old_primary >= 0 && !is_standby_cluster(context_.config) &&
             now_us < servers_[lost_].restart_ends_us) {
             servers_.violate("a failover begins while restart_command is going to start the primary");
         }

@@ -580,7 +580,8 @@ class Scenario : protected Cluster {
     }
 
     // A standby that was lost during its promotion may have begun a timeline, and other standbys may have followed it.
-    // Only a request overwrites those servers, and in strict mode commits wait until then.
+    // Only a request overwrites those servers, and in strict mode commits wait until then. The same holds for the
+    // former primary of a site that has followed another.
     bool lacks_standby_after_lost_promotion() {
         const int primary = writes_to(leader());
         if (primary < 0 || usual_mode() != SynchronousMode::strict) {
@@ -594,7 +595,7 @@ class Scenario : protected Cluster {
             has_other_timeline = has_other_timeline || (server != primary && servers_[server].last().timeline >=
                                                                                  servers_[primary].last().timeline);
         }
-        return has_other_timeline;
+        return has_other_timeline || plan_.has_other_site;
     }
 
     // Takes back the operators' drains, tags and changes of the mode, any of which can be meant to stop commits.

@@ -119,12 +119,17 @@ class SiteScenario final : private Scenario {
         const auto position = [this](int server) {
             return std::pair(servers_[server].last().timeline, servers_[server].last().end_lsn);
         };
-        int donor = first_other_;
+        int donor = is_planned ? 0 : first_other_;
         for (int server = 0; is_planned && server < first_other_; server++) {
             if (!servers_[server].is_standby() || !servers_.are_linked(server, first_other_)) {
                 return;
             }
             donor = position(server) > position(donor) ? server : donor;
+        }
+        if (position(first_other_) >= position(donor)) {
+            // After two primaries, one timeline number can stand for two histories. No swap keeps both.
+            is_planned = is_planned && (servers_[first_other_].has_all_of(servers_[donor]) || !is_overruled_);
+            donor = first_other_;
         }
         TRACE("the other site takes over, with the WAL of server {}", donor);
         servers_[first_other_].data.wal = servers_[donor].data.wal;
@@ -243,7 +248,9 @@ class SiteScenario final : private Scenario {
     void watch() {
         if (const bool followed = std::exchange(follows_, !agreed_site().empty()); followed || follows_) {
             has_asked_ = has_asked_ && followed;
-            may_promote_ = servers_.keeps_commits = false;
+            // The leader knows before the others that the parameter is gone, and then accepts a request to promote.
+            may_promote_ = may_promote_ && leader() != nullptr && !is_standby_cluster(leader()->machine.config);
+            servers_.keeps_commits = false;
             servers_.ledger.clear(); // only a planned swap promises to keep these commits
         }
 
