@@ -35,7 +35,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make fuzz         run every fuzz target for FUZZ_SECONDS=10
 ## make bench        compare performance with other poolers; BENCH_ARGS="..."
 ## make format       format the source; format-check, lint, tidy and check-layers change nothing
-## make generate     write the sample configuration and its manual from the parameter table
+## make generate     write the sample configuration and its manual from the parameter table, and copy the version
 ## make picture      make the README's picture of the dashboard from the demo
 ## make install      install to prefix=, below DESTDIR=
 ## make install-pgbouncer     install, and add the name pgbouncer unless another program has it
@@ -43,13 +43,14 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make deb          build the Debian packages for this machine's release, in build/deb; BUILD=build/quick packs that build for tests
 ## make image        build a container image from that package, build/image/pgbalancer-image.tar; needs root
 ## make image-pgbouncer       the same for the image that replaces pgbouncer's, build/image/pgbalancer-pgbouncer-image.tar
-## make dist         build build/pgbalancer-5.0.0.tar.gz
+## make dist         build build/pgbalancer-VERSION.tar.gz
+## make release      build the tarball and the packages for Debian 12 and 13, with checksums, in build/release; needs root
 ## make clean distclean
 
 BUILD ?= build
 
 # These goals work before anything is installed. Every other goal includes config.mk, and so runs configure.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long stage-% check-debian13 check-kernel-tls check-deb check-machines check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long list-stages stage-% check-debian13 check-kernel-tls check-deb check-machines check-image bench dist release deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.
@@ -144,6 +145,6 @@ help:
 	@sed -n 's/^## //p' $(firstword $(MAKEFILE_LIST))
 
 clean:
-	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/world build/long build/durations build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
+	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/world build/long build/durations build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/release build/image build/*.a build/*.list build/dependencies.log
 distclean: demo-stop
 	rm -rf build

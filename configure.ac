@@ -2,7 +2,7 @@ dnl configure.ac: finds the compiler and the libraries; writes config.mk and con
 dnl Run by the Makefile, inside build/, so that nothing generated lies in the source tree:
 dnl     make CONFIGURE_ARGS="--prefix=/usr --without-systemd"
 AC_PREREQ([2.69])
-AC_INIT([pgbalancer], [5.0.0])
+AC_INIT([pgbalancer], [5.1.0])
 AC_CONFIG_SRCDIR([src/include/config/config.h])
 AS_IF([test "$srcdir" = .], [AC_MSG_ERROR([run make: it calls configure in build/. Options: make CONFIGURE_ARGS="..."])])
 

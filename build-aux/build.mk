@@ -60,7 +60,7 @@ $(BUILD)/bin/pgbouncer: | $(BUILD)/bin/pgbalancer
 
 $(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/cli/main.o
 $(BUILD)/bin/bctl: $(BUILD)/obj/src/bctl/main.o
-$(PROGRAMS): $(LIBRARY)
+$(PROGRAMS): $(LIBRARY) $(BUILD)/obj/commit.o
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)$(link) -o $@ $(filter %.o,$^) $(filter %.a,$^) $(PACKAGE_LIBS)
 
@@ -129,7 +129,12 @@ endif
 
 $(BUILD)/static_files.cpp: scripts/embed-files $(STATIC_FILES) $(BUILD)/objects.list
 	@scripts/embed-files $(STATIC_FILES) > $@
-$(BUILD)/obj/static_files.o: $(BUILD)/static_files.cpp build/config.mk
+# Replaces build_commit() of src/common/version.cpp.
+$(BUILD)/commit.cpp: FORCE
+	@mkdir -p $(@D)
+	@echo "namespace pgbalancer { const char *build_commit() { return \"$$(scripts/version commit)\"; } }" > $@.new
+	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
+$(BUILD)/obj/static_files.o $(BUILD)/obj/commit.o: $(BUILD)/obj/%.o: $(BUILD)/%.cpp build/config.mk
 	@mkdir -p $(@D)
 	$(call say,CXX,$<)$(CXX) $(compile_flags) -c -o $@ $<
 

@@ -42,11 +42,13 @@ generate: $(BUILD)/bin/pgbalancer
 	$(BUILD)/bin/pgbalancer --print-sample-config > conf/pgbalancer.conf.sample
 	$(BUILD)/bin/pgbalancer --print-config-manual > doc/CONFIGURATION.md
 	$(BUILD)/bin/pgbalancer --print-config-man-page > doc/pgbalancer.conf.5
+	scripts/version copy
 check-generated: $(BUILD)/bin/pgbalancer
 	@$(BUILD)/bin/pgbalancer --print-sample-config | diff -u conf/pgbalancer.conf.sample - && \
 	$(BUILD)/bin/pgbalancer --print-config-manual | diff -u doc/CONFIGURATION.md - && \
 	$(BUILD)/bin/pgbalancer --print-config-man-page | diff -u doc/pgbalancer.conf.5 - || \
 	{ echo "the parameter table has changed: make generate"; exit 1; }
+	@scripts/version check || { echo "the version has changed: make generate"; exit 1; }
 
 # --- Tests ---
 
@@ -179,7 +181,7 @@ bench:
 
 # --- make check and its longer forms ---
 
-.PHONY: deps check check-area check-failed check-repeat check-world check-long
+.PHONY: deps check check-area check-failed check-repeat check-world check-long list-stages
 deps:
 	@scripts/install-dependencies all
 
@@ -229,6 +231,8 @@ check-long: deps
 	@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
 	@scripts/install-chart-tools
 	+@MAKE=$(MAKE) scripts/run-stages build/long "$(FROM_STAGE)" $(STAGES)
+list-stages:
+	@echo $(STAGES)
 
 stage-simulation stage-postgres:
 	+@$(thoroughly) $(@:stage-%=check-%)

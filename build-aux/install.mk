@@ -33,7 +33,7 @@ install-files:
 	    $(DESTDIR)$(datadir)/pgbalancer/container
 	install -m 644 conf/pgbalancer.conf.sample $(DESTDIR)$(sysconfdir)/pgbalancer
 	install -m 755 $(wildcard conf/*_command.sample) $(DESTDIR)$(sysconfdir)/pgbalancer
-	install -m 644 README.md CONTRIBUTING.md LICENSE $(DESTDIR)$(docdir)
+	install -m 644 README.md NEWS.md CONTRIBUTING.md LICENSE $(DESTDIR)$(docdir)
 	install -m 644 $(wildcard doc/*.md doc/*.png doc/*.svg) $(DESTDIR)$(docdir)/doc
 	install -m 644 $(wildcard doc/dev/*.md) $(DESTDIR)$(docdir)/doc/dev
 	for page in $(moved_pages); do \

@@ -1,9 +1,13 @@
 # package.mk: builds the tarball, the Debian packages and the container images. Included by the Makefile.
 
-.PHONY: dist deb image image-pgbouncer
+.PHONY: dist release deb image image-pgbouncer
 # Packs the working tree, with or without git.
 dist:
 	@scripts/make-tarball build
+
+DEBIAN_RELEASES ?= 12 13
+release:
+	+@MAKE=$(MAKE) BUILD=$(BUILD) scripts/make-release build/release $(DEBIAN_RELEASES)
 
 # With BUILD=, the packages have the programs of that build, which is much faster, and so the grammar of that build.
 deb:

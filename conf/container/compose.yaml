@@ -3,7 +3,7 @@
 # The file db_password holds the password of the role postgres. Clients connect to port 5432 of this machine.
 services:
   pgbalancer:
-    image: pgbalancer:5.0.0
+    image: pgbalancer:5.1.0
     read_only: true
     user: "10001"
     cap_drop: [ALL]

@@ -22,7 +22,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: pgbalancer
-          image: pgbalancer:5.0.0
+          image: pgbalancer:5.1.0
           env:
             - {name: PGBALANCER_CONF_BACKEND_HOSTNAME0, value: db-0.db}
             - {name: PGBALANCER_CONF_BACKEND_FLAG0, value: DISALLOW_TO_FAILOVER}

@@ -2,6 +2,7 @@
 
 #include "cli/command_line.h"
 #include "cli/commands.h"
+#include "common/version.h"
 #include "config.h"
 #include "config/config_loader.h"
 #include "main/process/daemon.h"
@@ -51,7 +52,8 @@ int main(int argc, char **argv) {
         title.set("init"); // hides the arguments from ps: a connection string may contain a password
         return run_init(*line);
     case Command::version:
-        printf("pgbalancer " PGBALANCER_VERSION "\nSQL grammar: PostgreSQL %d\n", grammar_version());
+        printf("pgbalancer " PGBALANCER_VERSION "\nSQL grammar: PostgreSQL %d\nCommit: %s\n", grammar_version(),
+               build_commit());
         break;
     case Command::help: fputs(kHelpText, stdout); break;
     case Command::print_sample: print_sample(stdout); break;

@@ -1,7 +1,7 @@
 // upgrade_command.cpp: `pgbalancer upgrade`, which asks the running supervisor to replace its program (main/upgrade.h),
 // and the check that the next program then runs for that supervisor.
 #include "cli/commands.h"
-#include "config.h"
+#include "common/version.h"
 #include "main/address/virtual_address.h"
 #include "main/requests/control_socket.h"
 #include "main/service.h"
@@ -113,7 +113,7 @@ int run_check_upgrade(const CommandLine &line) {
         fmt::print(stderr, "{}\n", error);
     }
     if (errors.empty()) {
-        fmt::print("{}" PGBALANCER_VERSION "\n", kReadyForUpgrade);
+        fmt::print("{}{}\n", kReadyForUpgrade, version_with_commit());
     }
     return errors.empty() ? 0 : kExitFailed;
 }

@@ -4,7 +4,7 @@
 // no byte of a client has been read, so the former program can still take over again.
 #include "common/clock.h"
 #include "common/log.h"
-#include "config.h"
+#include "common/version.h"
 #include "main/supervisor.h"
 
 #include <algorithm>
@@ -121,7 +121,7 @@ Inheritance Supervisor::bequest() const {
     next.program = parts_.inheritance.program;
     next.config_file = config_.source_path;
     next.is_in_foreground = parts_.inheritance.is_in_foreground;
-    next.former_version = PGBALANCER_VERSION;
+    next.former_version = version_with_commit();
     next.former_layers = parts_.config_layers;
     for (const std::string &name : pending_) { // a new value may be why the next program fails
         if (const auto line = configuration_line(name, parameter_value(config_, name, Viewer::importer))) {
@@ -255,7 +255,7 @@ void Supervisor::open_gate() {
     const bool has_failed = !inheritance.failure.empty();
     const std::string outcome =
         has_failed ? fmt::format("the former program and configuration serve again ({}): {}", kept, inheritance.failure)
-                   : fmt::format("pgbalancer " PGBALANCER_VERSION " has taken over from {}; {}",
+                   : fmt::format("pgbalancer {} has taken over from {}; {}", version_with_commit(),
                                  inheritance.former_version, kept);
     const LogLevel level = inheritance.disconnected != 0 ? LogLevel::warning : LogLevel::notice;
     log_at(has_failed ? LogLevel::error : level, "upgrade: {}", outcome);

@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
-#include "config.h"
+#include "common/version.h"
 #include "main/process/subprocess.h"
 #include "main/process_table.h"
 
@@ -317,9 +317,8 @@ void Upgrade::on_held(const UpgradeReportBody &report) {
 }
 
 std::string Upgrade::forecast(const UpgradeReportBody &report) const {
-    std::string text =
-        fmt::format("pgbalancer {} would take over from " PGBALANCER_VERSION "; sessions that would stay: {}",
-                    next_version_, report.sessions);
+    std::string text = fmt::format("pgbalancer {} would take over from {}; sessions that would stay: {}", next_version_,
+                                   version_with_commit(), report.sessions);
     text += report.relayed == 0 ? "" : fmt::format(", of which {} would begin to use a TLS relay", report.relayed);
     text +=
         report.replication == 0 ? "" : fmt::format("; replication connections that would end: {}", report.replication);

@@ -44,6 +44,11 @@ def postgres_major() -> int:
     return int(re.search(r" (\d+)", text.stdout).group(1))
 
 
+def version(*arguments: str) -> str:
+    """The version of this source, or with "commit" its commit."""
+    return subprocess.check_output([ROOT / "scripts" / "version", *arguments], text=True).strip()
+
+
 @lru_cache
 def grammar_major() -> int:
     """The version of PostgreSQL whose grammar pgbalancer has."""

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from support import processes
+from support.paths import version
 from support.ports import free_port
 from support.rest_client import RestClient
 from support.speed_limits import speed_limit
@@ -30,7 +31,7 @@ def test_health_is_ok(rest, balancer):
     answer = rest.get("/api/v1/health")
     assert answer.status == 200 and answer.headers["content-type"] == "application/json"
     health = answer.json
-    assert health["status"] == "ok" and health["version"] == "pgbalancer 5.0.0"
+    assert health["status"] == "ok" and health["version"] == f"pgbalancer {version()}"
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", health["timestamp"])
     assert (health["total_nodes"], health["nodes_up"], health["nodes_down"], health["primary_node"]) == (1, 1, 0, 0)
 

@@ -1,6 +1,7 @@
 """`pgbalancer upgrade` keeps every session, and a failed upgrade changes nothing."""
 
 import os
+import re
 import resource
 import signal
 import socket
@@ -18,7 +19,7 @@ from support.encryption import anybody
 from support.inspection import ctl
 from support.listeners import notifications
 from support.openapi import CheckedClient
-from support.paths import is_sanitized
+from support.paths import is_sanitized, version
 from support.ports import free_port
 from support.postgres import USERS
 from support.raw_client import RawClient, connected
@@ -429,7 +430,7 @@ def test_the_api_and_bctl_upgrade_but_cannot_name_a_program(installed, raw):
     for options, words in (["--check"], "would take over"), (["--renew"], "has taken over"), ([], "has taken over"):
         assert not runs_installed_program(balancer)
         done = bctl("upgrade", *options)
-        assert done.code == 0 and words in done.out, done
+        assert done.code == 0 and re.search(rf"pgbalancer ({version()}\+\S+) {words} from \1;", done.out), done
     assert runs_installed_program(balancer) and rest.get(path).json["state"] == "succeeded"
     balancer.program.unlink()
     done = bctl("upgrade")

@@ -1,0 +1,54 @@
+# Each stage of `make check-long` as a job of its own. doc/dev/TESTING.md explains the stages.
+name: check-long
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-latest
+    outputs:
+      stages: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "stages=$(make list-stages | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  stage:
+    needs: list
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.list.outputs.stages) }}
+    container:
+      image: debian:12
+      options: --privileged --init
+    steps:
+      - name: Install git and make
+        run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates curl git make
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the tests of upgrades build earlier releases
+      - name: Trust the checkout, which belongs to another account
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install micromamba, for the versions of PostgreSQL that Debian no longer has
+        if: startsWith(matrix.stage, 'pg')
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: make check-long STAGES="$STAGE"
+        env:
+          STAGE: ${{ matrix.stage }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: ${{ matrix.stage }}
+          path: build/long
