@@ -84,6 +84,8 @@ ExitCode show_version(Session &session, const CommandLine &) {
     return status || shown != ExitCode::done ? shown : session.fail(status.error());
 }
 
+ExitCode report(Session &session, const CommandLine &line) { return write_report(&session.api(), line); }
+
 ExitCode show_health(Session &session, const CommandLine &) {
     constexpr long kDownStatus = 503;
     const auto response = session.api().get("health", kDownStatus);
@@ -602,6 +604,8 @@ std::span<const Command> all_commands() {
          {kDiagnosis, "", kOnlyReads}, show_advice},
         {"", "events", "", 0, 0, "follow", "list recent events",
          {kDiagnosis, "--follow", kOnlyReads}, show_events},
+        {"", "report", "[FILE]", 0, 1, "", "write a file without secrets to attach to a bug report",
+         {kDiagnosis, "report.txt", "Creates a file, but overwrites no file and no data."}, report},
         {"routing", "tables", "", 0, 0, "", "list the tables that keep the most reads on the primary",
          {kDiagnosis, "", kOnlyReads}, get_rows("routing/tables", "tables", kRoutingTableFields)},
 

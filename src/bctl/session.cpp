@@ -156,7 +156,7 @@ ExitCode run_command(const CommandLine &line) {
     const auto settings = load_settings(line);
     if (!settings) {
         fprintf(stderr, "bctl: %s\n", settings.error().message.c_str());
-        return settings.error().code;
+        return line.command->name == "report" ? write_report(settings.error(), line) : settings.error().code;
     }
     setlocale(LC_CTYPE, ""); // wcwidth() needs the locale to measure characters
     Session session(*settings, line.format);

@@ -74,6 +74,9 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const CommandRe
 ExitCode show_why(Session &session, const CommandLine &line);    // in why_command.cpp
 ExitCode restart_all(Session &session, const CommandLine &line); // in rolling_restart.cpp
 
+// In report_command.cpp. `api` is a failure if the settings could not be loaded; the report is still written.
+ExitCode write_report(const CommandResult<ApiClient *> &api, const CommandLine &line);
+
 // In parameter_commands.cpp.
 ExitCode show_server_parameters(Session &session, const CommandLine &line);
 ExitCode set_server_parameters(Session &session, const CommandLine &line);

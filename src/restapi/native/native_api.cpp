@@ -5,6 +5,7 @@
 #include "config.h"
 #include "restapi/access/credentials.h"
 #include "restapi/http/http_message.h"
+#include "sql/parsed_commands.h"
 
 #include <algorithm>
 
@@ -128,7 +129,9 @@ Json describe_api() {
     either.add(Json::object({{"bearer", Json::array()}})).add(Json::object({{"key", Json::array()}}));
     return Json::object(
         {{"openapi", "3.1.0"},
-         {"info", Json::object({{"title", "pgbalancer"}, {"version", PGBALANCER_VERSION}})},
+         {"info", Json::object({{"title", "pgbalancer"},
+                                {"version", PGBALANCER_VERSION},
+                                {"x-sql-grammar", fmt::format("PostgreSQL {}", grammar_version())}})},
          {"security", std::move(either)},
          {"paths", std::move(paths)},
          {"components", Json::object({{"schemas", describe_schemas()},

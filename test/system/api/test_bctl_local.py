@@ -83,6 +83,7 @@ def test_every_command_works_in_both_tools(tool, guard, moving, tmp_path):
         do(command)
     assert str(moving.nodes[1].port) in do("nodes info", 1)
     do("reconnect", 1)
+    do("report", tmp_path / "report")
     assert "use_watchdog is off" in do("watchdog transfer", code=CONFLICT)
     assert "use_watchdog is off" in do("watchdog remove", 1, code=CONFLICT)
     assert "primary_site" in do("site status")
