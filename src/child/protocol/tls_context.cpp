@@ -46,6 +46,14 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
     return chosen;
 }
 
+// In FIPS mode OpenSSL may lack X25519, and then refuses a whole list that names it. The default list must still work.
+std::string wanted_groups(const Config &config) {
+    const auto trial = make_tls_context();
+    const bool lacks_x25519 = trial && set_groups(trial->get(), "X25519") != 1;
+    ERR_clear_error();
+    return lacks_x25519 && config.ssl_ecdh_curve == Config().ssl_ecdh_curve ? "prime256v1" : config.ssl_ecdh_curve;
+}
+
 Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &path) {
     const auto file = read_edited_file(path, kMaxDhFileBytes);
     if (!file) {
@@ -213,7 +221,7 @@ void TlsAcceptor::set_algorithms(const Config &config, const TlsAcceptor &former
         set_list(context, SSL_CTX_set_ciphersuites,
                  config.pgbouncer_messages ? "failed to set the TLSv1.3 cipher suites" : "ssl_tls13_ciphers",
                  config.ssl_tls13_ciphers, former.tls13_ciphers_, errors);
-    groups_ = set_list(context, set_groups, "ssl_ecdh_curve", config.ssl_ecdh_curve, former.groups_, errors);
+    groups_ = set_list(context, set_groups, "ssl_ecdh_curve", wanted_groups(config), former.groups_, errors);
     if (const std::string own = curve_of(SSL_CTX_get0_privatekey(context)); !groups_.empty() && !own.empty()) {
         // Add the key's own curve. The call fails harmlessly if the curve is already in the list.
         (void)set_groups(context, (groups_ + ":" + own).c_str());

@@ -9,6 +9,7 @@ import pytest
 from support.authority import Authority, openssl
 from support.rest_client import RestClient, Scrape
 from support.waiting import await_condition
+from support.without_x25519 import without_x25519
 
 pytestmark = pytest.mark.pooler_only
 
@@ -46,6 +47,14 @@ def test_chains_windows_files_and_encrypted_keys_are_read(make_balancer, directo
     for worker in balancer.worker_pids():
         assert b"100% secret" not in open(f"/proc/{worker}/cmdline", "rb").read()
     assert "100% secret" not in balancer.log_text()
+
+
+def test_the_default_curves_need_no_x25519(make_balancer, directory, authority, dbname):
+    certificate, key = authority.sign("server")
+    balancer = make_balancer(ssl="require", ssl_cert=certificate, ssl_key=key, environment=without_x25519(directory))
+    assert balancer.query("SELECT 1", dbname=dbname, sslmode="require") == [(1,)]
+    balancer.write_conf(ssl_ecdh_curve="X25519")
+    assert 'ssl_ecdh_curve: "X25519" is not a valid value' in balancer.command("check").stderr
 
 
 def serial_of(balancer):
