@@ -172,12 +172,12 @@ void PeerChannel::advance() {
 }
 
 void PeerChannel::listen() {
-    const std::optional<PeerCipher> cipher = PeerCipher::create();
+    std::optional<PeerCipher> cipher = PeerCipher::create();
     if (!cipher) {
-        on_error("OpenSSL does not offer X25519", true);
+        on_error("OpenSSL does not offer P-256", true);
         return;
     }
-    const PeerExchange &exchange = exchange_.emplace(*cipher);
+    const PeerExchange &exchange = exchange_.emplace(std::move(*cipher));
     const auto lock_timeout = std::min(kNotifyLockTimeout, config_.health_check_timeout / 2);
     const std::string setup = fmt::format("SET lock_timeout = {}", lock_timeout.count());
     run(exchange.listen_statement() + "; " + setup, [this, hello = exchange.hello_statement()](const PGresult &) {
@@ -188,7 +188,13 @@ void PeerChannel::listen() {
 void PeerChannel::read_peers() {
     run(exchange_->begin_peers_query(), [this](const PGresult &result) {
         peers_read_at_ = monotonic_now();
+        const bool has_warned = exchange_->has_peer_without_link();
         PeerNews news = exchange_->take_peers(result_rows(result));
+        if (!has_warned && exchange_->has_peer_without_link()) {
+            log_at(LogLevel::warning,
+                   "peers_via_database: cannot exchange cancel requests with a peer: OpenSSL offers no "
+                   "X25519 here, and the peer is an earlier release or the server's track_activities is off");
+        }
         const int32_t before = shared_.instances().peers.load();
         if (before < 0) {
             news.add_unknown_ddl();
@@ -227,7 +233,7 @@ void PeerChannel::run(const std::string &statement, NodeConnection::OnResult on_
             on_error(result_error(result), connection_.is_idle() && !is_lock_timeout);
         }
     };
-    connection_.query(statement, monotonic_now() + config_.health_check_timeout, on_result);
+    connection_.query(exchange_->key_comment() + statement, monotonic_now() + config_.health_check_timeout, on_result);
 }
 
 void PeerChannel::apply(const PeerNews &news) {

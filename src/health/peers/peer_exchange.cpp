@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 
+#include <algorithm>
 #include <fmt/format.h>
 
 namespace pgbalancer {
@@ -11,6 +12,17 @@ namespace {
 constexpr std::string_view kCommonChannel = "pgbalancer";
 constexpr std::string_view kPeerPrefix = "pgbalancer peer "; // with the key, 60 of the 63 bytes that a name may have
 constexpr size_t kMaxUnverified = 256;
+// With the key, the comment has 95 bytes. The lowest track_activity_query_size keeps 99.
+constexpr std::string_view kCommentStart = "/* ";
+
+// Returns an empty string if the statement does not begin with a key.
+std::string p256_key_in(std::string_view statement) {
+    if (!statement.starts_with(kCommentStart)) {
+        return {};
+    }
+    statement.remove_prefix(kCommentStart.size());
+    return base64_decode(take_until(statement, ' ')).value_or("");
+}
 
 } // namespace
 
@@ -27,6 +39,10 @@ std::string PeerExchange::application_name() const {
     return std::string(kPeerPrefix) + base64_encode(cipher_.public_key().view());
 }
 
+std::string PeerExchange::key_comment() const {
+    return fmt::format("{}{} */ ", kCommentStart, base64_encode(cipher_.p256_key()));
+}
+
 std::string PeerExchange::listen_statement() const {
     return fmt::format("LISTEN {}; LISTEN \"{}\"", kCommonChannel, application_name());
 }
@@ -40,7 +56,7 @@ std::string PeerExchange::hello_statement() const {
 std::string PeerExchange::begin_peers_query() {
     queries_++;
     wants_peers_ = false;
-    return fmt::format("SELECT pid, application_name FROM pg_catalog.pg_stat_activity "
+    return fmt::format("SELECT pid, application_name, query FROM pg_catalog.pg_stat_activity "
                        "WHERE usename OPERATOR(pg_catalog.=) SESSION_USER "
                        "AND datname OPERATOR(pg_catalog.=) pg_catalog.current_database() "
                        "AND pg_catalog.starts_with(application_name, '{}')",
@@ -52,17 +68,19 @@ PeerNews PeerExchange::take_peers(const Rows &rows) {
     const std::string own_name = application_name();
     std::map<int, Peer> before = std::exchange(peers_, {});
     for (const std::vector<std::string> &row : rows) {
-        if (row.size() != 2 || row[1] == own_name || !row[1].starts_with(kPeerPrefix)) {
+        if (row.size() != 3 || row[1] == own_name || !row[1].starts_with(kPeerPrefix)) {
             continue;
         }
         const int pid = number_or_zero<int>(row[0]);
-        if (const auto known = before.find(pid); known != before.end() && known->second.application_name == row[1]) {
+        const auto known = before.find(pid);
+        if (known != before.end() && known->second.application_name == row[1] && known->second.link) {
             peers_.insert(before.extract(known));
             continue;
         }
         const auto key = base64_decode_key(std::string_view(row[1]).substr(kPeerPrefix.size()));
-        if (const auto link = key ? cipher_.link_to(*key) : std::nullopt) {
-            peers_.emplace(pid, Peer{.application_name = row[1], .link = *link});
+        const auto link = key ? cipher_.link_to(*key, p256_key_in(row[2])) : std::nullopt;
+        if (link || (key && !cipher_.has_x25519())) {
+            peers_.emplace(pid, Peer{.application_name = row[1], .link = link});
             if (queries_ <= dropped_until_) {
                 news.add_unknown_ddl();
             }
@@ -76,6 +94,10 @@ PeerNews PeerExchange::take_peers(const Rows &rows) {
         }
     }
     return news;
+}
+
+bool PeerExchange::has_peer_without_link() const {
+    return std::ranges::any_of(peers_, [](const auto &entry) { return !entry.second.link; });
 }
 
 PeerExchange::Notifications PeerExchange::encode(const PeerNews &news) {
@@ -92,8 +114,10 @@ PeerExchange::Notifications PeerExchange::encode(const PeerNews &news) {
     }
     if (!keys.empty()) {
         for (const auto &[pid, peer] : peers_) {
-            notifications.emplace_back(peer.application_name,
-                                       "cancel " + base64_encode(cipher_.encrypt(peer.link, keys)));
+            if (peer.link) {
+                notifications.emplace_back(peer.application_name,
+                                           "cancel " + base64_encode(cipher_.encrypt(*peer.link, keys)));
+            }
         }
     }
     return notifications;
@@ -134,8 +158,8 @@ void PeerExchange::decode(Peer &peer, std::string_view payload, PeerNews &news) 
         std::string_view name = *bytes;
         const std::string_view database = take_until(name, '\0');
         news.releases.emplace(database, name);
-    } else if (kind == "cancel" && bytes) {
-        const std::string keys = PeerCipher::decrypt(peer.link, *bytes).value_or("");
+    } else if (kind == "cancel" && bytes && peer.link) {
+        const std::string keys = PeerCipher::decrypt(*peer.link, *bytes).value_or("");
         for (size_t at = 0; at < keys.size(); at += 1 + news.cancel_keys.back().size()) {
             news.cancel_keys.push_back(keys.substr(at + 1, static_cast<unsigned char>(keys[at])));
         }

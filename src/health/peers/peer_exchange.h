@@ -4,6 +4,9 @@
 // of sessions identifies the instances. A *peer* is a session with this connection's role and database, and with a
 // public key in its application_name. Notifications from any other server process are ignored.
 //
+// The name has no room for the P-256 key. So each statement begins with a comment that holds this key, and the list
+// shows each session's last statement. Earlier releases neither send nor read the comment.
+//
 //     channel             payload
 //     pgbalancer          hello            the sender is a new peer
 //     pgbalancer          ddl NAME         DDL has run in this database; an empty name stands for all
@@ -18,6 +21,7 @@
 #include "pgclient/connection.h"
 
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -43,9 +47,11 @@ struct PeerNews {
 
 class PeerExchange {
   public:
-    explicit PeerExchange(const PeerCipher &cipher) : cipher_(cipher) {}
+    explicit PeerExchange(PeerCipher cipher) : cipher_(std::move(cipher)) {}
 
     std::string application_name() const;
+    // Put this before every statement.
+    std::string key_comment() const;
     // Run these in this order, each in its own transaction, so that the instance listens before a peer sends to it.
     std::string listen_statement() const;
     std::string hello_statement() const;
@@ -57,6 +63,8 @@ class PeerExchange {
     // Returns the news that new peers have sent before they were known.
     PeerNews take_peers(const Rows &rows);
     size_t peer_count() const { return peers_.size(); }
+    // Returns true if a peer has no curve in common with this instance. All news but cancel keys still passes.
+    bool has_peer_without_link() const;
 
     using Notifications = std::vector<std::pair<std::string, std::string>>; // channel and payload
     Notifications encode(const PeerNews &news);
@@ -67,7 +75,7 @@ class PeerExchange {
   private:
     struct Peer {
         std::string application_name;
-        PeerCipher::Link link;
+        std::optional<PeerCipher::Link> link;
     };
     // A notification from an unknown process, which the next list may show to be a peer.
     struct Unverified {

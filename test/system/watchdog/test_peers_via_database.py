@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import itertools
 import shutil
 import struct
 import time
@@ -19,6 +20,7 @@ from support.ports import free_port, is_listening
 from support.postgres import HOST
 from support.raw_client import RawClient, cancel, connected
 from support.waiting import await_condition
+from support.without_x25519 import without_x25519
 
 pytestmark = pytest.mark.pooler_only
 
@@ -93,6 +95,15 @@ def test_a_long_key_of_protocol_3_2_reaches_its_instance(cluster, dbname, start_
     with RawClient(first) as session:
         session.ask(frontend.startup({"user": "app", "database": dbname}, (3, 2)))
         assert len(session.key[1]) == 32 and count_canceled(second, session) == 1
+
+
+def test_instances_with_and_without_x25519_pass_cancel_requests(cluster, raw, make_balancer, session_directory):
+    await_no_peers(cluster)
+    limited = without_x25519(session_directory.make("openssl"))
+    instances = [make_balancer(peers_via_database="on", num_init_children=1, environment=one) for one in (limited, {}, limited, {})]
+    await_peers(*instances)
+    for target, owner in itertools.permutations(instances, 2):
+        assert count_canceled(target, raw(owner)) == 1
 
 
 def test_a_database_user_learns_no_key_and_cancels_nothing(cluster, dbname, raw, start_peers):

@@ -14,18 +14,22 @@ import psycopg
 import pytest
 
 from support.balancer import PgBalancer
+from support.cancels import await_peers, count_canceled
 from support.inspection import ctl
 from support.moving_cluster import ADMIN
 from support.paths import ROOT, pgbalancer_binary
 from support.peers import Peers
 from support.rest_client import RestClient
 from support.synchronous_mode import await_holders, listed
+from support.waiting import await_condition
+from support.without_x25519 import without_x25519
 from support.writers import SCHEMA, Writers
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(1800)]
 
 FIRST_RELEASE = "592eb39"  # which knows no use_watchdog
 FROM = os.environ.get("UPGRADE_FROM", "805ec8a")  # the first with a manual for several pgbalancers
+ONLY_X25519 = "fe69534a"  # its peers_via_database has no P-256 key
 
 
 @lru_cache
@@ -80,6 +84,16 @@ def await_members(peers: Peers) -> None:
         return True
 
     peers.wait_for(joined, 30, "all three are members")
+
+
+def test_peers_via_database_works_with_an_earlier_release(make_balancer, raw, session_directory):
+    settings = {"peers_via_database": "on", "num_init_children": 1}
+    former, new = make_balancer(program=earlier(ONLY_X25519), **settings), make_balancer(**settings)
+    limited = make_balancer(environment=without_x25519(session_directory.make("openssl")), **settings)
+    await_peers(former, new, limited)
+    for target, owner in (former, new), (new, former), (limited, new), (new, limited):
+        assert count_canceled(target, raw(owner)) == 1
+    await_condition(lambda: "cannot exchange cancel requests" in limited.log_text(), what="the log warns")
 
 
 def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_directory, pair):

@@ -11,7 +11,9 @@ using Ddl = std::map<std::string, bool>;
 // Three instances with the server processes 1, 2 and 3. Only the first has read the list of peers.
 struct Three {
     PeerExchange first{*PeerCipher::create()}, second{*PeerCipher::create()}, third{*PeerCipher::create()};
-    Rows rows{{"1", first.application_name()}, {"2", second.application_name()}, {"3", third.application_name()}};
+    Rows rows{{"1", first.application_name(), first.key_comment()},
+              {"2", second.application_name(), second.key_comment()},
+              {"3", third.application_name(), third.key_comment()}};
 
     Three() { read_list(first); }
     PeerNews read_list(PeerExchange &exchange) const {
@@ -32,6 +34,14 @@ TEST(keys_of_any_length_arrive_once) {
         all.read_list(all.second);
         assert_true(all.second.receive(1, payload).cancel_keys.empty());
     }
+}
+
+// An earlier release sends no comment, and reads none.
+TEST(peers_with_x25519_need_no_comment) {
+    Three all;
+    all.rows[0][2] = "SELECT pid";
+    all.read_list(all.second);
+    assert_true(all.second.receive(1, all.for_second({"12345678"})).cancel_keys == Keys{"12345678"});
 }
 
 TEST(a_changed_or_misdirected_message_is_ignored) {
@@ -80,7 +90,10 @@ TEST(dropped_messages_count_as_ddl_only_if_a_peer_is_new) {
 
 TEST(a_name_without_a_valid_key_is_no_peer) {
     Three all;
-    all.rows = {{"4", "pgbalancer peer '\""}, {"5", "pgbalancer peer " + base64_encode(Key().view())}, {"6", ""}, {}};
+    all.rows = {{"4", "pgbalancer peer '\"", ""},
+                {"5", "pgbalancer peer " + base64_encode(Key().view()), ""},
+                {"6", "", ""},
+                {}};
     all.read_list(all.first);
     assert_true(all.first.peer_count() == 0);
 }
