@@ -1,7 +1,7 @@
 // report_command.cpp: bctl report, which writes one file to attach to a bug report.
 //
 // The file must hold no password, key or constant of a statement. So a text that could hold one is left out, unless a
-// list in this file allows it. A part that cannot be read gets a note, because pgbalancer may be broken.
+// list here or has_public_value() allows it. A part that cannot be read gets a note, because pgbalancer may be broken.
 #include "bctl/fields.h"
 #include "bctl/session.h"
 #include "common/descriptors.h"
@@ -9,7 +9,7 @@
 #include "common/unique_fd.h"
 #include "config.h"
 #include "config/config_loader.h"
-#include "config/parameters.h"
+#include "config/public_values.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -51,27 +51,6 @@ constexpr Field kBareEventFields[] = {{"TIME", "timestamp"},
                                       {"EPOCH", "epoch", Kind::number}};
 
 // --- What the file may hold ---
-
-template <class... Types> bool has_type(const Parameter &parameter) {
-    return (std::holds_alternative<Types>(parameter.type) || ...);
-}
-
-// Allows numbers, choices, names, hosts and paths.
-bool may_show_value(std::string_view name) {
-    constexpr TextKind kKinds[] = {TextKind::path, TextKind::authorities, TextKind::host, TextKind::machine,
-                                   TextKind::address};
-    constexpr std::string_view kEndings[] = {"_user", "_database", "name", "_directory", "_ciphers", "_function_list"};
-    const auto found = find_parameter(name);
-    if (!found) {
-        return false;
-    }
-    const Parameter &parameter = *found->parameter;
-    return has_type<BoolType, IntType, PortType, PermissionsType, RealType, BytesType, DurationType, OptionalIntType,
-                    OptionalDurationType, ChoiceType, PoolModesType, BackendFlagsType, ListType, RedirectsType,
-                    ServerUsersType>(parameter) ||
-           std::ranges::any_of(kKinds, [&](TextKind kind) { return parameter.is_text(kind); }) ||
-           std::ranges::any_of(kEndings, [&](std::string_view ending) { return parameter.name.ends_with(ending); });
-}
 
 std::string cut_at(std::string_view text, size_t end) {
     return end == std::string_view::npos ? std::string(text) : fmt::format("{} {}", text.substr(0, end), kLeftOut);
@@ -192,7 +171,7 @@ Text server_versions(Source &source, const CommandResult<Json> &nodes) {
 }
 
 Json parameter_row(std::string_view name, std::string_view value) {
-    return Json::object({{"name", name}, {"value", value.empty() || may_show_value(name) ? value : kLeftOut}});
+    return Json::object({{"name", name}, {"value", value.empty() || has_public_value(name) ? value : kLeftOut}});
 }
 
 Text configuration_of_file(const std::string &path) {
