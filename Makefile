@@ -24,7 +24,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check-long   run the other tests, in stages; STAGES="NAME ..." selects some, and FROM_STAGE=NAME goes on from one
 ## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
 ##
-## make deps         install the packages for building and testing (Debian, Ubuntu)
+## make deps         install the packages for building and testing (Debian 12 or 13)
 ## make check-unit check-system check-postgres     run one kind of tests
 ## make check-version PG=18   fetch that PostgreSQL and run the system tests with it; needs root and Debian
 ## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
