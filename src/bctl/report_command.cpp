@@ -7,6 +7,7 @@
 #include "common/descriptors.h"
 #include "common/files.h"
 #include "common/unique_fd.h"
+#include "common/version.h"
 #include "config.h"
 #include "config/config_loader.h"
 #include "config/public_values.h"
@@ -146,7 +147,7 @@ Text own_versions(const tm &now) {
     utsname kernel{};
     uname(&kernel);
     return record_text(
-        Json::object({{"bctl", PGBALANCER_VERSION},
+        Json::object({{"bctl", version_with_commit()},
                       {"system", system_name()},
                       {"kernel", fmt::format("{} {} {}", kernel.sysname, kernel.release, kernel.machine)},
                       {"written", fmt::format("{:%FT%TZ}", now)}}),
@@ -154,7 +155,8 @@ Text own_versions(const tm &now) {
 }
 
 Text running_versions(Source &source) {
-    constexpr Field kFields[] = {{"pgbalancer", "info.version"}, {"SQL grammar", "info.x-sql-grammar"}};
+    constexpr Field kFields[] = {
+        {"pgbalancer", "info.version"}, {"SQL grammar", "info.x-sql-grammar"}, {"Commit", "info.x-commit"}};
     return record(source.get("openapi.json"), kFields);
 }
 

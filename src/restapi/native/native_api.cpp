@@ -2,6 +2,7 @@
 #include "restapi/native/native_api.h"
 
 #include "common/text.h"
+#include "common/version.h"
 #include "config.h"
 #include "restapi/access/credentials.h"
 #include "restapi/http/http_message.h"
@@ -131,6 +132,7 @@ Json describe_api() {
         {{"openapi", "3.1.0"},
          {"info", Json::object({{"title", "pgbalancer"},
                                 {"version", PGBALANCER_VERSION},
+                                {"x-commit", build_commit()},
                                 {"x-sql-grammar", fmt::format("PostgreSQL {}", grammar_version())}})},
          {"security", std::move(either)},
          {"paths", std::move(paths)},
