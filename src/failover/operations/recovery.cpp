@@ -33,6 +33,7 @@ class Recovery {
         : op_(op), node_(node), primary_(primary), has_diverged_(has_diverged), saved_wal_(remarks) {}
 
     int run_for_leader() {
+        (void)keep_site_slot(op_, node_); // replaces a slot that has lost its WAL
         const bool streams = !has_diverged_ && !await_streaming(op_, node_, 0ms) && point_at_other_site(op_, node_) &&
                              await_streaming(op_, node_, kNewWalTime);
         if (const Status made = streams ? Ok{} : rebuild(); !made) {

@@ -232,10 +232,15 @@ Result<std::string> provide_site_slot(RunningOperation &op, size_t primary, cons
     }
     const std::string create = fmt::format("CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL", sql_identifier(name));
     Result<Rows> made = ask(create);
+    // PostgreSQL 18 lets no standby use a slot that has lost its WAL. Such a slot has no position.
+    const auto is_lost = [&] {
+        const Result<Rows> slot = ask("READ_REPLICATION_SLOT " + sql_identifier(name));
+        return first_value(slot) == "physical" && first_value(slot, 1).empty();
+    };
     // A replaced leader may still occupy the slot, and only dropping shows that. A leader that streams does not need
     // the slot's old position.
-    if (!made && streams && op.config.standby_cluster_slot.empty()) {
-        const Result<Rows> dropped = ask("DROP_REPLICATION_SLOT " + name);
+    if (!made && ((streams && op.config.standby_cluster_slot.empty()) || is_lost())) {
+        const Result<Rows> dropped = ask("DROP_REPLICATION_SLOT " + sql_identifier(name));
         if (!dropped && dropped.error().sqlstate == "55006") { // object_in_use
             return std::string();
         }

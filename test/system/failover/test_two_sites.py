@@ -167,12 +167,15 @@ def test_a_leader_whose_wal_is_gone_is_copied_anew(sites):
         primary.query("SELECT pg_switch_wal()")
         await_condition(lambda: sites.a.nodes[1].scalar("SELECT count(*) FROM written") == count)
         primary.query("CHECKPOINT")
+    primary.query("ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'")
+    primary.query("SELECT pg_reload_conf()")
     sites.link.slow_text = b"has already been removed"  # until this error arrives, the WAL receiver shows as streaming
     sites.link.mend()
     await_condition(lambda: "has already been removed" in b.nodes[0].log_text(), 30, "the WAL is gone")
 
     run(b, "nodes", "recover", 0, "--force")
     await_condition(lambda: b.nodes[0].scalar("SELECT count(*) FROM written") == 3)
+    await_senders(primary, {"server1": None, "standby_cluster": "pgbalancer_site"})
 
 
 def test_the_leader_keeps_wal_for_a_follower_that_is_down(sites):
