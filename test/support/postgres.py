@@ -113,7 +113,8 @@ class PostgresServer:
         self.await_start()
 
     def launch(self) -> None:
-        assert self._process is None
+        if self._process is not None:  # another program must have stopped the server, as a failover does with a running primary
+            self._process.wait(30)
         with open(self._log_path, "ab") as log:
             # SIGQUIT: the postmaster takes its backends along, whoever killed the tests.
             self._process = processes.spawn(
