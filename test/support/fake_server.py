@@ -70,12 +70,12 @@ class _Server:
     def close(self) -> None:
         with self._lock:
             sockets, self._open = self._open | {self._listener}, set()
-        for each in sockets:
+        for each in sockets:  # each connection's thread then closes its socket
             try:
                 each.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass
-            each.close()
+        self._listener.close()
 
     def _accept(self) -> None:
         while True:
