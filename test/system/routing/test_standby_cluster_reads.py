@@ -19,6 +19,9 @@ def start(sites, **settings):
     settings |= REPORTER | {"use_slots": "off", "statement_level_load_balance": "on"}
     balancer = sites.b.start(standby_cluster=sites.a.address, **settings)
     sites.b.await_shown("standby_leader", "standby")
+    # pgbalancer has renamed the leader's WAL receiver, which restarts for that.
+    streams = "SELECT 1 FROM pg_stat_replication WHERE application_name = 'standby_cluster' AND state = 'streaming'"
+    await_condition(lambda: sites.a.nodes[0].query(streams), 20, "the leader streams under its new name")
     await_health(sites.b, "ok")
     return balancer
 
@@ -45,9 +48,10 @@ def await_reads_on(site, session, nodes, **options):
     await_condition(are_shared, 20, f"nodes {nodes} serve the reads")
 
 
-def await_health(site, status):
+def await_health(site, status, reason=""):
     def reached():
-        assert (now := site.rest.get("/api/v1/health").json)["status"] == status, now["reason"]
+        now = site.rest.get("/api/v1/health").json
+        assert now["status"] == status and re.search(reason, now["reason"] or ""), now["reason"]
         return now
 
     return await_condition(reached, 20, f"health is {status}")
@@ -123,7 +127,7 @@ def test_a_node_that_lags_too_far_serves_no_reads(sites):
         pinned.execute("SELECT pg_advisory_lock(1)")
         sites.b.nodes[0].query("SELECT pg_wal_replay_pause()")
         sites.a.nodes[0].query("INSERT INTO written VALUES (1)")
-        assert re.search(r"node 0 serves no reads: it is \d+ s behind the other site", await_health(sites.b, "degraded")["reason"])
+        await_health(sites.b, "degraded", r"node 0 serves no reads: it is \d+ s behind the other site")
         await_reads_on(sites.b, session, {1})
         await_reads_on(sites.b, reporter, {1})
         sites.b.nodes[0].query("SELECT pg_wal_replay_resume()")
@@ -132,7 +136,7 @@ def test_a_node_that_lags_too_far_serves_no_reads(sites):
         # The primary has been idle for longer than the limit.
         assert [row["replication_delay_seconds"] for row in balancer.show("POOL_NODES")] == ["0.000000"] * 2
         sites.link.cut()
-        assert "the other site cannot be reached" in await_health(sites.b, "down")["reason"]
+        await_health(sites.b, "down", "the other site cannot be reached")
         await_condition(lambda: Scrape(sites.b.rest).sum("pgbalancer_backend_exceeds_site_lag") == 2)
         for client in session, pinned, reporter:
             for prepare in False, True:
@@ -193,6 +197,6 @@ def test_sessions_go_on_through_a_swap(sites):
 
 def test_standbys_without_the_parameter_are_not_ready(sites):
     balancer = sites.b.start()
-    assert "bctl site follow" in await_health(sites.b, "down")["reason"]
+    await_health(sites.b, "down", "bctl site follow")
     assert sites.b.rest.get("/api/v1/health/ready").status == 503
     assert "all nodes are standbys" in balancer.command("check", "--online").stderr
