@@ -204,7 +204,7 @@ int run_failover(RunningOperation &op) {
         if (op.reporter.must_stop()) {
             return op.reporter.fail(kStoppedEarly);
         }
-        succession = fence(op, std::move(succession), receiving, disconnection);
+        succession = fence(op, std::move(succession), receiving, recheck.may_be_running(), disconnection);
     }
     const int node = succession.successor;
     if (node < 0) {

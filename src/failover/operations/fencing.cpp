@@ -77,8 +77,9 @@ bool is_silent(RunningOperation &op, int node) {
     return !op.query(node, "SELECT 1", kKeepaliveTime) && monotonic_now() - asked_at >= kKeepaliveTime;
 }
 
-// Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
-std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
+// Queries only the standbys that have just answered the survey, so a dead primary causes no delay. With `may_return`,
+// a standby that is trying to connect counts too.
+std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession, bool may_return = false) {
     const int primary = op.lost_primary;
     NodeObservation seen;
     const bool is_node = primary >= 0 && op.snapshot(primary).status != NodeStatus::removed;
@@ -118,7 +119,7 @@ std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &suc
         const bool is_from_primary = is_node && is_sender(op, primary, receipt);
         const auto quiet_us = number_or_zero<int64_t>(receipt[kReceiptAge]);
         const bool has_heard = receipt[kHasMessage] == "t" && quiet_us + kLastMessageUs < silence_us;
-        if ((has_heard || receipt[kStreams] == "t") && (is_from_primary || !is_from_other)) {
+        if ((has_heard || receipt[kStreams] == "t" || may_return) && (is_from_primary || !is_from_other)) {
             const bool is_identified = is_from_primary || seen.system_identifier != 0;
             receivers.push_back({.node = standbys[i],
                                  .quiet_us = quiet_us,
@@ -281,11 +282,11 @@ bool still_receives(RunningOperation &op, const RedirectedStandby &standby) {
 // Disconnects the standbys from a primary that was not stopped, and then chooses the successor again. Otherwise another
 // standby could get WAL that the successor lacks, and confirm the old primary's commits. The successor alone may stay
 // connected, because a promotion replays all that the standby has received.
-Succession isolate(RunningOperation &op, Succession succession, Disconnection &disconnection) {
+Succession isolate(RunningOperation &op, Succession succession, bool may_return, Disconnection &disconnection) {
     if (!op.leads()) {
         return succession;
     }
-    const std::vector<Receiver> receivers = find_receivers(op, succession);
+    const std::vector<Receiver> receivers = find_receivers(op, succession, may_return);
     // follow_primary_command may rely on the loaded primary_conninfo, so that is changed only for a primary that is
     // alive.
     if (std::ranges::all_of(receivers, [&](const Receiver &one) { return one.node == succession.successor; }) ||
@@ -380,6 +381,9 @@ void Disconnection::disconnect(const std::vector<Receiver> &receivers) {
                    standby.error().message);
         }
     }
+    if (std::ranges::count(standbys, 0, &RedirectedStandby::receiver_pid) > 0) {
+        op_.pause(kReceiverExitTime); // without a WAL receiver, nothing shows that a standby has read the file
+    }
     const auto receives = [this](const RedirectedStandby &standby) { return still_receives(op_, standby); };
     const auto none_receives = [&] { return std::ranges::none_of(standbys, receives); };
     // A standby applies the setting only when its replay has caught up. It keeps receiving until then.
@@ -404,20 +408,20 @@ void Disconnection::disconnect(const std::vector<Receiver> &receivers) {
 }
 
 Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving,
-                 Disconnection &disconnection) {
+                 bool may_return, Disconnection &disconnection) {
     if (!receiving) {
-        return op.resumes ? succession : isolate(op, std::move(succession), disconnection);
+        return op.resumes ? succession : isolate(op, std::move(succession), may_return, disconnection);
     }
     const Result<bool> stopped = stop_unreachable_primary(op, *receiving, succession.successor);
     if (!stopped) {
         return {.obstacle = stopped.error().message};
     }
     if (!*stopped) {
-        return isolate(op, std::move(succession), disconnection);
+        return isolate(op, std::move(succession), true, disconnection);
     }
     Succession again = op.reporter.must_stop() ? Succession{.obstacle = kStoppedEarly} : survey_standbys(op);
     if (again.successor >= 0) { // the command may have failed
-        again = isolate(op, std::move(again), disconnection);
+        again = isolate(op, std::move(again), false, disconnection);
     }
     if (again.successor < 0) {
         resume_unreachable_primary(op, succession.successor);

@@ -233,22 +233,29 @@ def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
     assert "still receives WAL from it; the old primary is replaced without being stopped" in balancer.log_text()
 
 
-@pytest.mark.parametrize("delayed", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(moving, cut_off, tmp_path, delayed):
+@pytest.mark.parametrize("standby", ["streaming", "reconnecting", pytest.param("delayed", marks=pytest.mark.long)])
+def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(moving, cut_off, tmp_path, standby):
     """The command writes on the old primary just after the promotion, before the other standby is pointed to the new one."""
     old, new, other = moving.nodes
     old.set(synchronous_standby_names="ANY 1 (server1, server2)")
     old.reload()
-    other.set(recovery_min_apply_delay="1h" if delayed else 0)
+    other.set(recovery_min_apply_delay="1h" if standby == "delayed" else 0, wal_retrieve_retry_interval="200ms")
     other.reload()
     await_condition(lambda: old.scalar("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == 2)
     old.query("INSERT INTO written VALUES (0)")
+    await_condition(lambda: new.query("TABLE written"))
     in_files = "SELECT sourcefile, setting FROM pg_file_settings WHERE name = 'primary_conninfo'"
     before = new.query(in_files)
     psql = f"{postgres_program('psql')} -h {old.host} -U postgres"
     insert = f'timeout 2 {psql} -p {old.port} -c "INSERT INTO written VALUES (-1)" && touch {tmp_path}/confirmed'
     script = tmp_path / "promote"
-    script.write_text(f'{psql} -p {new.port} -c "SELECT pg_promote()"\n{insert}\ntrue\n')
+    hba = old.data / "pg_hba.conf"
+    admit = f'sed -i /reject/d {hba}; {psql} -p {old.port} -c "SELECT pg_reload_conf()"'
+    script.write_text(f'{psql} -p {new.port} -c "SELECT pg_promote()"\n{admit}\n{insert}\ntrue\n')
+    if standby == "reconnecting":  # both standbys try in vain, until the command admits them
+        hba.write_text("host replication all all reject\n" + hba.read_text())
+        old.reload()
+        await_condition(lambda: not old.query("SELECT pg_terminate_backend(pid) FROM pg_stat_replication") and "rejects" in other.log_text())
     balancer = cut_off(failover_command=f"sh {script}", backend_tags2="nofailover", backend_replication_port0=old.port)
     await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") or outcomes(balancer, "failover"), 40)
     other.set(recovery_min_apply_delay=0)
