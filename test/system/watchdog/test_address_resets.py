@@ -146,7 +146,8 @@ WAYS = {
 }
 
 
-@pytest.mark.parametrize("way", [pytest.param(way, marks=[pytest.mark.long] * (way != "expiry")) for way in WAYS])
+# The upgrade must end before the other members elect a leader, which it may not beside the long tests with five machines.
+@pytest.mark.parametrize("way", [pytest.param(way, marks=[pytest.mark.long, pytest.mark.timed] * (way != "expiry")) for way in WAYS])
 def test_idle_and_waiting_clients_are_disconnected_when_the_address_leaves(make_lab, way):
     lab = make_lab()
     with clients_of(lab) as earlier:
