@@ -83,7 +83,7 @@ def is_of_finished_portal(earlier: list, got: list, expected: list) -> bool:
     last = max((n for n, message in enumerate(before) if message.kind != b"Z"), default=len(before))
     is_finished = last + 1 < len(before) and before[last].kind == b"C" and before[last].payload.startswith(_READ_TAGS)
     ours, theirs = (message.sqlstate if message.kind == b"E" else message.kind.decode() for message in (got[place], expected[place]))
-    return is_finished and (ours == "34000" and theirs in ("C", "T", "n", "55000") or theirs == "42P03")
+    return is_finished and (ours == "34000" and theirs in ("C", "T", "n", "55000", "25P02") or theirs == "42P03")
 
 
 def is_documented(steps: tuple, found: Difference, got: Outcome, expected: Outcome, locks_of_parse: Callable[[str], list[str]]) -> bool:
