@@ -9,7 +9,7 @@ import os
 import re
 import signal
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from statistics import median
@@ -17,7 +17,7 @@ from statistics import median
 import pytest
 from psycopg.rows import dict_row
 
-from support import processes, writers
+from support import processes, upgrades, writers
 from support.busy_application import application, schema
 from support.busy_application.drivers import Programs
 from support.busy_application.oracle import Oracle
@@ -33,6 +33,10 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(SEC
 SERVER_LOST = {writers.ROLLED_BACK, writers.UNKNOWN}
 CONNECTION_LOST = {None, "08003", "08006", "ECONNRESET", "EPIPE"}
 SESSION_ENDED = CONNECTION_LOST | {"57P01"}
+
+
+def family(balancer):
+    return [balancer.pid, *processes.children(balancer.pid)]
 
 
 class Site:
@@ -54,9 +58,14 @@ class Site:
         self.balancers = self.peers.balancers
         self.killed = set()
         self.await_all_up()
-        # Worker 1 is killed again and again. All other processes must last.
-        family = [pid for balancer in self.balancers for pid in (balancer.pid, *processes.children(balancer.pid))]
-        self.lasting = {pid: title for pid in family if "worker 1" not in (title := processes.command_line(pid))}
+        # The first pgbalancer's processes must last, except worker 1, which is killed again and again. The second one is upgraded.
+        self.lasting = {pid: title for pid in family(self.balancers[0]) if "worker 1" not in (title := processes.command_line(pid))}
+
+    def sizes(self):
+        """KiB and descriptors of each lasting process, and of all the processes of the upgraded pgbalancer together."""
+        groups = {title[:30]: [pid] for pid, title in self.lasting.items()} | {"the upgraded pgbalancer": family(self.balancers[1])}
+        return {name: (sum(map(processes.user_memory_bytes, pids)) // 1024, sum(map(processes.open_descriptors, pids)))
+                for name, pids in groups.items()}
 
     def await_all_up(self):
         def are_up():
@@ -99,10 +108,13 @@ class Site:
         assert [balancer.command("ctl", command).returncode for command in ("pause", "resume")] == [0, 0]
 
     def kill_worker(self, balancer):
-        (pid,) = set(balancer.worker_pids()) - set(self.lasting)
+        (pid,) = [pid for pid in balancer.worker_pids() if "worker 1" in processes.command_line(pid)]
         self.killed.add(pid)
         os.kill(pid, signal.SIGKILL)
         await_condition(lambda: len(set(balancer.worker_pids()) - {pid}) == 2, 60, "the worker is replaced")
+
+    def upgrade(self, _):
+        upgrades.upgrade(self.balancers[1])
 
     def switch_over(self, balancer):
         self.operate(balancer, f"/api/v1/nodes/{(self.primary + 1) % 3}/promote")
@@ -119,6 +131,7 @@ DISTURBANCES = {
     Site.reload_servers: set(),
     Site.pause: set(),
     Site.kill_worker: CONNECTION_LOST,
+    Site.upgrade: set(),
     Site.switch_over: set(),
     Site.fail_over_and_recover: SERVER_LOST | SESSION_ENDED,
 }
@@ -166,7 +179,7 @@ def play(site, programs, seed) -> Counter:
 def test_the_application_stays_right_and_no_process_grows(session_directory, stack):
     site, programs = Site(session_directory, stack), Programs()
     stack.callback(programs.stop)
-    counts, sizes, ends = Counter(), {pid: [] for pid in site.lasting}, time.monotonic() + SECONDS
+    counts, sizes, ends = Counter(), defaultdict(list), time.monotonic() + SECONDS
     with writers.Writers(site.balancers[0], "bank", 2, pause=0.1) as bank:  # these sessions outlast the application's
         for seed in itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count()):
             try:
@@ -175,8 +188,8 @@ def test_the_application_stays_right_and_no_process_grows(session_directory, sta
                 print(f"seed {seed} has failed")
                 site.describe()
                 raise
-            for pid, samples in sizes.items():
-                samples.append((processes.user_memory_bytes(pid) // 1024, processes.open_descriptors(pid)))
+            for name, sample in site.sizes().items():
+                sizes[name].append(sample)
     bank.check_books(site.cluster.nodes[site.primary])
     print(dict(counts), "transfers:", dict(bank.outcomes))
     assert all(counts[disturb.__name__] for disturb in DISTURBANCES)
@@ -185,9 +198,9 @@ def test_the_application_stays_right_and_no_process_grows(session_directory, sta
 
     # The first sixth of the run fills the caches. The second sixth is compared with the last.
     grown = []
-    for pid, samples in sizes.items():
+    for name, samples in sizes.items():
         sixth = len(samples) // 6
         (kib, files), (last_kib, last_files) = (map(median, zip(*part)) for part in (samples[sixth : 2 * sixth], samples[-sixth:]))
-        print(line := f"{site.lasting[pid][:30]}: {kib} to {last_kib} KiB, {files} to {last_files} descriptors")
+        print(line := f"{name}: {kib} to {last_kib} KiB, {files} to {last_files} descriptors")
         grown += [line] if last_kib > kib + 2048 or last_files > files + 5 else []
     assert (counts["wrongly ended"], grown) == (0, [])
