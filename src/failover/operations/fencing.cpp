@@ -407,8 +407,8 @@ void Disconnection::disconnect(const std::vector<Receiver> &receivers) {
     }
 }
 
-Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving,
-                 bool may_return, Disconnection &disconnection) {
+Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving, bool may_return,
+                 Disconnection &disconnection) {
     if (!receiving) {
         return op.resumes ? succession : isolate(op, std::move(succession), may_return, disconnection);
     }

@@ -52,7 +52,7 @@ class Disconnection {
 
 // Stops the lost primary if it still sends WAL to the standby `receiving`, and then chooses the successor again.
 // `may_return` means that the primary has not refused pgbalancer's connection, so a standby may reach it at any moment.
-Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving,
-                 bool may_return, Disconnection &disconnection);
+Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving, bool may_return,
+                 Disconnection &disconnection);
 
 } // namespace pgbalancer
