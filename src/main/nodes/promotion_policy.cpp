@@ -85,7 +85,7 @@ PromiseStep decide_promise(const Promotion &promotion, const PromiseSituation &n
     if (!names_node(promotion.node)) {
         return PromiseStep::wait;
     }
-    if (promotion.node == now.primary) {
+    if (promotion.node == now.primary || (now.is_lost && now.was_primary)) {
         return PromiseStep::kept;
     }
     if (now.is_alone && !names_node(now.primary)) {

@@ -47,11 +47,14 @@ struct PromiseSituation {
     NodeNumber primary = kNoNodeNumber;
     bool is_alone = false; // there are no other pgbalancers
     bool is_lost = false;  // the promised node is down, and a majority of the pgbalancers finds it lost
+    // The promised node has been the primary, but the accepted history lacks a health check of it. That history
+    // recognizes the node only by the record of its promotion.
+    bool was_primary = false;
 };
 
 enum class PromiseStep : uint8_t {
     none,    // there is no promise
-    kept,    // the node is the primary: end the promise
+    kept,    // the node is the primary, or was lost as the primary: end the promise
     lost,    // give the promotion up, so that another standby can be promoted
     suspend, // the old primary is lost again: end the promise, so that an ordinary failover can begin
     resume,  // begin a failover to the node

@@ -231,8 +231,12 @@ bool ClusterOperations::follow_promise() {
     const int node = parts_.nodes.find_id(promotion().node);
     const bool is_lost = watchdog_ != nullptr && node >= 0 && snapshots()[node].status == NodeStatus::down &&
                          watchdog_->majority_finds_lost(node);
-    const NodeNumber primary = parts_.nodes.id(shared_.primary_node());
-    switch (decide_promise(promotion(), {.primary = primary, .is_alone = watchdog_ == nullptr, .is_lost = is_lost})) {
+    const Lineage &lineage = parts_.nodes.lineage();
+    const bool was_primary = node == lineage.last_primary && lineage.history.writer != promotion().node;
+    switch (decide_promise(promotion(), {.primary = parts_.nodes.id(shared_.primary_node()),
+                                         .is_alone = watchdog_ == nullptr,
+                                         .is_lost = is_lost,
+                                         .was_primary = was_primary})) {
     case PromiseStep::none:
     case PromiseStep::wait: break;
     case PromiseStep::kept: parts_.nodes.note_promotion({PromotionEvent::kept}); break;

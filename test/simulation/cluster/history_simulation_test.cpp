@@ -170,6 +170,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {12991, true}, // the successor of a switchover streams from a primary that was just replaced
         {14166, true}, // a follower lacks the new primary, and has its number for the old one
         {14383, true}, // a standby still points at a successor after its promotion was given up
+        {14694, true}, // the new primary is unreachable before its first check, while its promotion is resumed
         {18719}, // a restored primary restarts at the position that it had lost, and a standby has the lost commit
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
         // A takeover chooses a node whose history skips the last standby leader's timeline.

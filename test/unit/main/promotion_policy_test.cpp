@@ -134,6 +134,7 @@ TEST(a_promise_is_kept_or_waits) {
         {kAgreed, {.primary = kOld}, resume},
         {kAgreed, {.primary = kNew}, kept},
         {kAgreed, {.is_lost = true}, lost},
+        {kAgreed, {.is_lost = true, .was_primary = true}, kept},
         {with_node(kAgreed, kNoNodeNumber), {.is_lost = true}, wait},
         {kPromisedAlone, {.primary = kOld, .is_alone = true}, resume},
         {kPromisedAlone, {.primary = kNew, .is_alone = true}, kept},
