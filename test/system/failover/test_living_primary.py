@@ -255,7 +255,8 @@ def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(movi
     if standby == "reconnecting":  # both standbys try in vain, until the command admits them
         hba.write_text("host replication all all reject\n" + hba.read_text())
         old.reload()
-        await_condition(lambda: not old.query("SELECT pg_terminate_backend(pid) FROM pg_stat_replication") and "rejects" in other.log_text())
+        end_senders = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication"
+        await_condition(lambda: not old.query(end_senders) and "rejects" in other.log_text())
     balancer = cut_off(failover_command=f"sh {script}", backend_tags2="nofailover", backend_replication_port0=old.port)
     await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") or outcomes(balancer, "failover"), 40)
     other.set(recovery_min_apply_delay=0)
