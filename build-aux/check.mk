@@ -149,12 +149,13 @@ check-postgres: $(PROGRAMS) $(BUILD)/test/postgres/unparsed_statements
 swapcontext_warning := 'WARNING: ASan .* support makecontext'
 asan: SANITIZER := address
 ubsan: SANITIZER := address,undefined
+sanitized = BUILD=build/$@ SANITIZE=$(SANITIZER) CXXFLAGS="-O1 -g1"
 asan ubsan:
-	+@$(submake) BUILD=build/$@ SANITIZE=$(SANITIZER) all unit-tests
+	+@$(submake) $(sanitized) all unit-tests
 	@rm -f build/$@/report.*
 	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:abort_on_error=1:quarantine_size_mb=8 UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1 \
 	PGBALANCER_TEST_PATIENCE=$${PGBALANCER_TEST_PATIENCE:-4} \
-	$(MAKE) BUILD=build/$@ SANITIZE=$(SANITIZER) check-unit check-system; status=$$?; \
+	$(MAKE) $(sanitized) check-unit check-system; status=$$?; \
 	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
 	if ls build/$@/report.* >/dev/null 2>&1; then tail -vn+1 build/$@/report.*; exit 1; fi; exit $$status
 
