@@ -108,6 +108,7 @@ def forget_a_full_pool(network):
 
 
 def write_on_a_forgotten_connection(network, deadline):
+    """No client may have called a function yet. A check of the catalog would then meet the silence first, and spare the write."""
     clients, forgotten = forget_a_full_pool(network)
     clients[0].socket.settimeout(deadline)
     assert clients[0].query("INSERT INTO written VALUES (-1)")[0].sqlstate == "08007"
@@ -216,13 +217,19 @@ def test_vanished_clients_lose_their_locks_while_living_peers_stay(network):
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_the_defaults_give_up_within_a_minute(network):
+def test_the_defaults_give_up_a_client_within_a_minute(network):
     network.firewall.forget_idle_connections(30)
     network.start(max_pool=16)
     with peers_that_do_not_read(network, 150):
         began = time.monotonic()
         vanish(network, 60, stalled_for=60)
         print(f"vanished clients: {time.monotonic() - began - 60:.0f} s")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(200)
+def test_the_defaults_give_up_a_server_connection_within_a_minute(network):
+    network.start(max_pool=16)
     began = time.monotonic()
     write_on_a_forgotten_connection(network, 60)
     print(f"forgotten server connection: {time.monotonic() - began:.0f} s")
