@@ -109,7 +109,9 @@ void find_harmless_leftovers(Session &session, std::string_view data) {
     if (const LocalSettings *local = session.transaction.local_settings()) {
         local->for_each_kept([&set_first](const StatementRef &kept) { add_set_names({kept, {}}, set_first); });
     }
-    bool keeps_connection = !session.transaction.none() && !session.node_choice.is_chosen();
+    // With real names, a mere Parse pins the session.
+    bool keeps_connection =
+        (!session.transaction.none() && !session.node_choice.is_chosen()) || session.statements.real_names();
     const CatalogFacts &facts = current_facts(session);
     const bool is_described = is_lone_description(data);
     bool reads_none = true;

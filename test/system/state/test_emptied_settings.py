@@ -2,7 +2,8 @@
 
 import pytest
 
-from support.comparison import query
+from support import frontend
+from support.comparison import query, say
 
 pytestmark = pytest.mark.pooler_only
 
@@ -51,3 +52,9 @@ def test_a_reset_makes_a_setting_that_did_not_exist(one_server, same, reset):
 )
 def test_in_a_transaction(one_server, same, statements):
     same(one_server, *map(query, statements), query(READ, who="b"), query("SHOW app.tenant"), setup=SCHEMA)
+
+
+def test_a_parse_that_pins_its_session_avoids_a_connection_with_the_setting(one_server, same):
+    """After a look at pg_prepared_statements, a session's statements have their own names on one connection."""
+    steps = [query("SELECT count(*) FROM pg_prepared_statements"), query("SET app.tenant = 'one'", who="b")]
+    same(one_server, *steps, say(frontend.parse("p", "SELECT 1"), frontend.sync()), query(READ), setup=SCHEMA)
