@@ -9,11 +9,12 @@ from collections.abc import Callable
 
 from .differences import Difference, comparable
 from .runner import Outcome
-from .steps import Step
+from .steps import Event, Step
 
 _EXPLAINED_WRITE = re.compile(r"EXPLAIN \(COSTS OFF\) DELETE FROM (\w+)")
 _NEEDS_ALL_PREPARED = re.compile(r"pg_prepared_statements|EXPLAIN.*EXECUTE|^(?=.*;).*\b(PREPARE|EXECUTE|DEALLOCATE)\b")
 _ONE_DEALLOCATION = re.compile(r"SAVEPOINT odbc; DEALLOCATE (\w+); RELEASE odbc")
+_UNREAD_CODE = re.compile(r"\b(DO|FETCH|MOVE)\b")
 _READ_TAGS = (b"SELECT", b"SHOW", b"EXPLAIN", b"COPY")
 
 
@@ -60,6 +61,23 @@ def _is_of_statements_not_run(steps: list[Step], got: list, expected: list, lock
     return has_only_more(expected, got, explained) or has_only_more(got, expected, prepared)
 
 
+def _is_of_logged_sequence(steps: list[Step], got: list, expected: list) -> bool:
+    """PostgreSQL's nextval() takes a transaction ID only when it writes WAL, as it does after a checkpoint or a promotion."""
+    xid = {"transactionid ExclusiveLock"} if any("nextval" in text for text in _texts_of_last(steps)) else set()
+    return has_only_more(got, expected, xid) or has_only_more(expected, got, xid)
+
+
+def _has_run_unread_code(own: dict[int, Step], replies: list[list]) -> bool:
+    """Whether an earlier step had DO or FETCH, or failed with a named statement, which pgbalancer may not know."""
+    numbers, steps = list(own), list(own.values())
+    return any(
+        any(_UNREAD_CODE.search(text) for text in _texts_of_last(steps[: n + 1]))
+        or any(part.function == "bind" and part.arguments[1:2] > ("",) for part in steps[n].parts)
+        and any(message.kind == b"E" for message in replies[numbers[n]])
+        for n in range(len(steps) - 1)
+    )
+
+
 def _has_early_snapshot(own: dict[int, Step], replies: list[list]) -> bool:
     """Whether a statement may have been prepared again since the session's last step that ended outside a transaction."""
     numbers, steps = list(own), list(own.values())
@@ -93,7 +111,10 @@ def is_documented(steps: tuple, found: Difference, got: Outcome, expected: Outco
         return False
     own = {n: step for n, step in enumerate(steps[: place + 1]) if isinstance(step, Step) and step.who == steps[place].who}
     if found.kind == ("locks",):
-        return _is_of_statements_not_run(list(own.values()), got.locks.get(place, []), expected.locks.get(place, []), locks_of_parse)
+        compared = list(own.values()), got.locks.get(place, []), expected.locks.get(place, [])
+        return _is_of_logged_sequence(*compared) or _is_of_statements_not_run(*compared, locks_of_parse)
+    if found.kind[0] == "55000" and Event("switchover") in steps[:place] and _has_run_unread_code(own, got.replies):
+        return any(m.kind == b"E" and "is not yet defined in this session" in m.fields["M"] for m in got.replies[place])
     if found.kind == ("25001", "C"):  # SET TRANSACTION comes too late
         return _has_early_snapshot(own, got.replies)
     earlier = [message for n, step in own.items() if n < place and _uses_portal(step) for message in got.replies[n]]
