@@ -196,7 +196,7 @@ std::vector<DebianCluster> parse_debian_clusters(std::string_view text) {
 Result<std::vector<DebianCluster>> list_debian_clusters() {
     const auto listed = program_output({"pg_lsclusters", "--no-header"});
     if (!listed) {
-        return make_error("a site needs PostgreSQL from Debian's or Ubuntu's packages: {}", listed.error().message);
+        return make_error("a site needs PostgreSQL from Debian's packages: {}", listed.error().message);
     }
     return parse_debian_clusters(*listed);
 }
