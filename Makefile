@@ -60,13 +60,14 @@ CLANG_TIDY := $(or $(CLANG_TIDY),$(call first_program,clang-tidy-14 clang-tidy))
 CMOCKA_LIBS := $(or $(CMOCKA_LIBS),$(shell pkg-config --libs cmocka 2>/dev/null))
 endif
 
-# The builds for make check and make demo have no optimization, which halves their time. clang saves another third; where page faults are
-# slow, as in some virtual machines, it gains a fifth from huge pages. The demo does not install clang.
+# The builds for make check and make demo have no optimization, which halves their time. clang saves another third. The demo does not
+# install clang.
 is_quick := $(filter build/quick%,$(BUILD))
-huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 ifeq ($(BUILD) $(PACKAGE_TARNAME),build/quick pgbalancer)
-CXX := $(if $(CLANGXX),$(huge_pages) $(CLANGXX),$(CXX))
+CXX := $(or $(CLANGXX),$(CXX))
 endif
+# Where page faults are slow, as in some virtual machines, compilers and linters gain up to a fifth from huge pages.
+huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 # make check-world and make check-long build with optimization, and with the assertions that an optimized build otherwise lacks.
 is_world := $(filter build/world,$(BUILD))
 

@@ -17,7 +17,7 @@ configuration_directory=`
   eval "echo \"$directory\""`/pgbalancer
 AC_DEFINE_UNQUOTED([PGBALANCER_CONFIGURATION_DIRECTORY], ["$configuration_directory"])
 
-dnl The compiler. The caller's CXXFLAGS replace these. -g1 is enough for backtraces and profiles; -g takes a third longer to compile.
+dnl The compiler. The caller's CXXFLAGS replace these. -g1 is enough for backtraces and profiles; -g takes much longer to compile.
 : ${CXXFLAGS="-O2 -g1"}
 AC_LANG([C++])
 AC_PROG_CXX

@@ -11,7 +11,7 @@ SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
 # A unit is so small that it compiles in 20 seconds, with or without optimization. Builds that are made once take a whole folder: that is
 # faster in all, and with --enable-optimizations it lets g++ inline calls between the files of src/child.
-unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS)$(is_world),0,64))
+unit_kilobytes := $(if $(filter build/quick,$(BUILD)),250,$(if $(is_quick)$(SANITIZE)$(OPTIMIZATIONS)$(is_world),0,64))
 units = $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(1) $(2) $(filter-out $(MAINS),$(SOURCES))))
 UNITS := $(call units,$(BUILD)/units,$(unit_kilobytes))
 # The dashboard and the other static files of the REST API are compiled into the program.
@@ -35,6 +35,7 @@ inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
 grammar_directory := $(call directory_of_grammar,$(grammar))
 source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(grammar_directory:%=-isystem %/include) $(PACKAGE_CPPFLAGS)
 compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags) $(assertions)
+compile = $(huge_pages) $(CXX) $(compile_flags)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(grammar_directory:%=-L%) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
 PACKAGE_LIBS += $(if $(grammar_directory),-lprotobuf-c)
 dependency_flags = -MMD -MP
@@ -84,16 +85,16 @@ $(BUILD)/grammar: FORCE
 
 $(BUILD)/obj/units/%.o: $(BUILD)/units/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$<)$(CXX) $(compile_flags) $(profile_use) -iquote . $(dependency_flags) -c -o $@ $<
+	$(call say,CXX,$<)$(compile) $(profile_use) -iquote . $(dependency_flags) -c -o $@ $<
 $(BUILD)/obj/src/%.o: src/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$<)$(CXX) $(compile_flags) $(dependency_flags) -c -o $@ $<
+	$(call say,CXX,$<)$(compile) $(dependency_flags) -c -o $@ $<
 $(BUILD)/obj/test/%.o: test/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$<)$(CXX) $(compile_flags) $(test_flags) -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
+	$(call say,CXX,$<)$(compile) $(test_flags) -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
 $(BUILD)/obj/units/test/%.o: $(BUILD)/units/test/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$<)$(CXX) $(compile_flags) $(test_flags) -iquote . -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
+	$(call say,CXX,$<)$(compile) $(test_flags) -iquote . -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
 .SECONDEXPANSION:
 $(BUILD)/units/test/%.cpp: scripts/test-program test/% $$(wildcard test/$$*/*_test.cpp)
 	@mkdir -p $(@D)
@@ -118,8 +119,10 @@ $(trained_objects): profile_use = -w -fprofile-use -fprofile-partial-training
 $(trained_objects): build/training/done
 build/training/%.o: build/units/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$@)$(CXX) $(compile_flags) -w -fprofile-generate -iquote . -MMD -MP -c -o $@ $<
-build/training/done: $(trained:%=build/training/%.o) build/obj/test/bench/training.o $(filter-out $(trained_objects),$(LIBRARY_OBJECTS))
+	$(call say,CXX,$@)$(compile) -w -fprofile-generate -iquote . -MMD -MP -c -o $@ $<
+# The training needs only the folders that a worker uses, so the others compile beside the second pass.
+untrained := common config shm ipc authenticator pgclient
+build/training/done: $(trained:%=build/training/%.o) build/obj/test/bench/training.o $(untrained:%=build/obj/units/%.o)
 	$(call say,LINK,build/training/training)$(link) -fprofile-generate -o build/training/training $^ $(PACKAGE_LIBS)
 	@rm -f build/training/*.gcda
 	$(call say,TRAIN,build/training/training)build/training/training
@@ -136,7 +139,7 @@ $(BUILD)/commit.cpp: FORCE
 	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
 $(BUILD)/obj/static_files.o $(BUILD)/obj/commit.o: $(BUILD)/obj/%.o: $(BUILD)/%.cpp build/config.mk
 	@mkdir -p $(@D)
-	$(call say,CXX,$<)$(CXX) $(compile_flags) -c -o $@ $<
+	$(call say,CXX,$<)$(compile) -c -o $@ $<
 
 link_test = $(call say,LINK,$@)mkdir -p $(@D) && $(link) $(gold) $(TEST_LDFLAGS) -o $@ $^ $(PACKAGE_LIBS) $(CMOCKA_LIBS)
 $(BUILD)/test/%/all: $(BUILD)/obj/units/test/%.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)

@@ -35,7 +35,7 @@ build/tidy/%.ok: % $(checked_files) .clang-tidy
 # The compiler of a plain `make` reads the source, but generates no code. Warnings of its later passes need a real build.
 check-syntax: $(checked_units:%=build/tidy/%.parsed)
 build/tidy/%.parsed: % $(checked_files)
-	$(call say,SYNTAX,$<)mkdir -p $(@D) && $(huge_pages) $(CXX) $(compile_flags) -iquote . -fsyntax-only $< && touch $@
+	$(call say,SYNTAX,$<)mkdir -p $(@D) && $(compile) -iquote . -fsyntax-only $< && touch $@
 
 # The parameter table in src/config is the only place where parameters are written down.
 generate: $(BUILD)/bin/pgbalancer
@@ -172,7 +172,7 @@ fuzz: fuzz-build
 .PHONY: fuzz-build
 fuzz-build:
 	@test -n "$(CLANGXX)" || { echo "clang is missing: make deps"; exit 1; }
-	+@$(huge_pages) $(submake) BUILD=$(fuzz_directory) CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
+	+@$(submake) BUILD=$(fuzz_directory) CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
 	SOURCES="$(fuzzed_sources)" fuzzers
 
 bench:
