@@ -216,7 +216,7 @@ std::string InitCommand::with_own_options(std::string_view text) const {
                            : "init --directory=" + word(std::filesystem::path(config_file_).parent_path());
     init += options_.no_failover && !cluster_.provider_is_assumed ? " --no-failover" : "";
     std::string result(text);
-    for (const std::string command : {"init", "nodes ", "passwd ", "reload\"", "check --online"}) {
+    for (const std::string command : {"init", "nodes ", "passwd ", "reload\"", "check --online", "upgrade --renew"}) {
         const std::string program = command == "nodes " ? "bctl " : "pgbalancer ";
         const std::string bare = program + command;
         const std::string full = program + (command == "init" ? init : file + command);

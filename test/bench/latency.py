@@ -6,7 +6,6 @@
 Half load is half of the rate that pgbouncer reaches, and both poolers get that rate. Latency counts from the time at which a read was due.
 """
 
-import random
 import statistics
 import subprocess
 import sys
@@ -18,6 +17,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from loads import Load  # noqa: E402
+from pairs import compared_row  # noqa: E402
 from proxies import PgBalancer, PgBouncer, Proxy  # noqa: E402
 from stage import stage  # noqa: E402
 from throughput import Cell, pgbench_argv, run_pgbench  # noqa: E402
@@ -64,13 +64,7 @@ def main(rounds: int) -> None:
         directory = setup.session.make("latency")
         print(f"| p99 at {rate:,.0f} reads a second | pgbouncer | pgbalancer | Ratio |\n" + "|---" * 4 + "|")
         for name, statement in NEIGHBOURS.items():
-            found: dict[Proxy, list[float]] = {proxy: [] for proxy in proxies}
-            for _ in range(rounds):
-                for proxy in random.sample(proxies, 2):
-                    found[proxy].append(p99_ms(proxy, rate, statement, directory))
-            ratios = [ours / theirs for theirs, ours in zip(*found.values())]
-            medians = " | ".join(f"{statistics.median(times):.1f} ms" for times in found.values())
-            print(f"| {name} | {medians} | {statistics.median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f}) |", flush=True)
+            print(compared_row(name, proxies, lambda proxy: p99_ms(proxy, rate, statement, directory), rounds, "ms"), flush=True)
 
 
 if __name__ == "__main__":

@@ -8,8 +8,6 @@ Each round gives each pooler a new database, in random order.
 """
 
 import contextlib
-import random
-import statistics
 import subprocess
 import sys
 import time
@@ -19,6 +17,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from pairs import compared_row  # noqa: E402
 from proxies import DATABASE, USER, PgBalancer, PgBouncer, Proxy, Setup  # noqa: E402
 from support.paths import postgres_program  # noqa: E402
 from support.postgres import HOST, PostgresCluster  # noqa: E402
@@ -89,14 +88,9 @@ def main(rounds: int) -> None:
         }
         setup = Setup(directory, cluster, workers=2, capacity=8, transport="tcp")
         print("| Load | pgbouncer | pgbalancer | Ratio |\n" + "|---" * 4 + "|")
+        poolers: list[type[PgBouncer | PgBalancer]] = [PgBouncer, PgBalancer]
         for name, (template, work) in loads.items():
-            times: dict[type[PgBouncer | PgBalancer], list[float]] = {PgBouncer: [], PgBalancer: []}
-            for _ in range(rounds):
-                for contestant in random.sample(list(times), 2):
-                    times[contestant].append(seconds_of(setup, contestant, template, work))
-            ratios = [ours / theirs for theirs, ours in zip(*times.values())]
-            medians = " | ".join(f"{statistics.median(seconds):.2f} s" for seconds in times.values())
-            print(f"| {name} | {medians} | {statistics.median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f}) |", flush=True)
+            print(compared_row(name, poolers, lambda pooler: seconds_of(setup, pooler, template, work), rounds, "s"), flush=True)
 
 
 if __name__ == "__main__":

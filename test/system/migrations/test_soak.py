@@ -1,7 +1,7 @@
 """The busy application runs through two pgbalancers, on three servers with synchronous replication, while one disturbance follows
 another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow.
 
-SOAK_MINUTES in the environment sets the duration. In an hour, the watchdog's log can exceed the limit for growth (see EDGE_CASES.md).
+SOAK_MINUTES in the environment sets the duration.
 """
 
 import itertools
