@@ -15,6 +15,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -65,12 +66,18 @@ struct CanonicalText {
     // An upper bound for the stack that the parse tree's depth needs, in units of about two kilobytes. An operator
     // counts one, a level of parentheses four. Lists (of values, of AND and OR, of statements) do not nest or count.
     size_t nesting = 0;
+    std::vector<std::string> omitted_columns; // the name after each one's last dot
 };
+
+// ORMs name every column, and parsing these would take most of the time. So a text that begins with SELECT can omit the
+// plain columns, such as `t.x AS y,`, that follow its first one.
+enum class PlainColumns : uint8_t { keep, omit };
 
 // Bounds the time for parsing one text, during which the process does nothing else.
 constexpr size_t kMaxTokens = 8000;
 
 // Returns nullopt if the text is lexically doubtful, exactly when fingerprint() does.
-[[nodiscard]] std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules);
+[[nodiscard]] std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules,
+                                                          PlainColumns columns = PlainColumns::keep);
 
 } // namespace pgbalancer

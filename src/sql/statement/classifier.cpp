@@ -593,8 +593,9 @@ std::string lone_deallocation(ParsedStatements statements) {
                : std::string();
 }
 
-Classification classify_statements(ParsedStatements statements) {
+Classification classify_statements(ParsedStatements statements, const std::vector<std::string> &omitted_columns) {
     Classification what;
+    std::ranges::transform(omitted_columns, std::back_inserter(what.attributes), attribute_hash);
     StatementClassifier classifier(what);
     what.only_queries = true;
     what.only_sets_locally = what.evaluates_nothing = !statements.empty();
@@ -642,7 +643,9 @@ Classification classify_canonical(const CanonicalText &canonical) {
     Classification what = unknown();
     if (!canonical.too_long && canonical.text.size() <= kLongestParsed && canonical.nesting <= kDeepestParsed &&
         canonical.text.size() * canonical.nesting <= kMaxCopiedBytes) {
-        read_parse_tree(canonical.text, [&what](ParsedStatements parsed) { what = classify_statements(parsed); });
+        read_parse_tree(canonical.text, [&](ParsedStatements parsed) {
+            what = classify_statements(parsed, canonical.omitted_columns);
+        });
     }
     return what;
 }
@@ -664,7 +667,7 @@ bool is_ddl_statement(const PgQuery__Node &statement) {
 }
 
 Classification classify_text(std::string_view sql, LexRules rules) {
-    const auto canonical = canonical_text(sql, rules);
+    const auto canonical = canonical_text(sql, rules, PlainColumns::omit);
     Classification what = canonical ? classify_canonical(*canonical) : unknown();
     if (canonical && what.kind == StatementKind::unknown && wait_arguments(canonical->text)) {
         what.waits_for_lsn = what.pooler_setting = true;

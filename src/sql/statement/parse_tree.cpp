@@ -2,6 +2,7 @@
 
 #include "sql/classifier.h"
 #include "sql/parsed_commands.h"
+#include "sql/statement/tree_decoder.h"
 
 #include <algorithm>
 #include <cstddef>
@@ -21,7 +22,7 @@ namespace pgbalancer {
 // libpg_query builds a tree of protobuf messages, and returns it only in serialized form. Serializing the tree and
 // unpacking it again takes ten times as long as the grammar. So this file defines the two functions with which the
 // library serializes a tree. The linker prefers these definitions, and they pass the tree directly to the reader.
-// From release 18.1 on, the library serializes with other functions, and its result is unpacked instead.
+// From release 18.1 on, the library serializes with other functions, and its result is decoded instead.
 
 namespace {
 
@@ -56,10 +57,10 @@ void read_parse_tree(const std::string &sql, const std::function<void(ParsedStat
     waiting_reader = &reader;
     const PgQueryProtobufParseResult result = pg_query_parse_protobuf(sql.c_str());
     if (waiting_reader != nullptr && result.error == nullptr) {
-        const auto *bytes = reinterpret_cast<const uint8_t *>(result.parse_tree.data);
-        if (PgQuery__ParseResult *tree = pg_query__parse_result__unpack(nullptr, result.parse_tree.len, bytes)) {
-            pass_to_reader(*tree);
-            pg_query__parse_result__free_unpacked(tree, nullptr);
+        std::pmr::monotonic_buffer_resource memory;
+        const std::string_view bytes(result.parse_tree.data, result.parse_tree.len);
+        if (const ProtobufCMessage *tree = decode_tree(pg_query__parse_result__descriptor, bytes, memory)) {
+            pass_to_reader(*reinterpret_cast<const PgQuery__ParseResult *>(tree));
         }
     }
     waiting_reader = nullptr;

@@ -1,6 +1,7 @@
 #include "sql/fingerprint.h"
 
 #include "common/passwords.h"
+#include "common/text.h"
 #include "sql/statement_text.h"
 #include "sql/text/token_folder.h"
 #include "sql/text/token_scanner.h"
@@ -10,6 +11,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -407,7 +409,7 @@ class TokenList {
                           [](const Token &x, const Token &y) { return x.kind == y.kind && x.text == y.text; });
     }
 
-    const std::vector<Token> &tokens() const { return tokens_; }
+    std::vector<Token> &tokens() { return tokens_; }
     // Whether there were more than kMaxTokens tokens. If so, the contents of the list are meaningless.
     bool overflowed() const { return overflowed_; }
 
@@ -445,9 +447,53 @@ std::string_view canonical_literal(const std::vector<TokenList::Token> &tokens, 
                                                                    : constant_of(token.literal);
 }
 
+// Returns the number of tokens of a column such as `t.x,` or `s.t.x AS y,` that `tokens` begin with, or 0.
+// `column` is set to its name, as it is written.
+ptrdiff_t size_of_plain_column(std::span<const TokenList::Token> tokens, const TokenList::Token *&column) {
+    using Kind = TokenList::Kind;
+    const auto is = [tokens](size_t at, Kind kind, std::string_view text) {
+        return at < tokens.size() && tokens[at].kind == kind && spells(tokens[at].text, text);
+    };
+    const auto is_name = [tokens](size_t at) {
+        return at < tokens.size() && (tokens[at].kind == Kind::word || tokens[at].kind == Kind::quoted_word);
+    };
+    size_t last = 0;
+    while (is_name(last) && is(last + 1, Kind::operation, ".")) {
+        last += 2;
+    }
+    const size_t comma = is(last + 1, Kind::word, "as") && is_name(last + 2) ? last + 3 : last + 1;
+    if (last == 0 || !is_name(last) || !is(comma, Kind::operation, ",") || tokens[last].text.size() > kLongestSqlName ||
+        tokens[last].text.find('"') != std::string_view::npos) {
+        return 0;
+    }
+    column = &tokens[last];
+    return static_cast<ptrdiff_t>(comma + 1);
+}
+
+// Removes the tokens of CanonicalText::omitted_columns, and returns those names.
+std::vector<std::string> omit_plain_columns(std::vector<TokenList::Token> &tokens) {
+    const auto is_word = [&tokens](size_t at, std::string_view word) {
+        return at < tokens.size() && tokens[at].kind == TokenList::Kind::word && spells(tokens[at].text, word);
+    };
+    if (!is_word(0, "select")) {
+        return {};
+    }
+    const TokenList::Token *column = nullptr;
+    const auto first = tokens.begin() + (is_word(1, "distinct") ? 2 : 1);
+    const auto second = first + size_of_plain_column({first, tokens.end()}, column);
+    auto end = second;
+    std::vector<std::string> names;
+    while (const ptrdiff_t size = size_of_plain_column({end, tokens.end()}, column)) {
+        names.push_back(column->kind == TokenList::Kind::word ? lower_case(column->text) : std::string(column->text));
+        end += size;
+    }
+    tokens.erase(second, end);
+    return names;
+}
+
 } // namespace
 
-std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules) {
+std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules, PlainColumns columns) {
     if (!sql.empty() && memchr(sql.data(), '\0', sql.size()) != nullptr) {
         return std::nullopt;
     }
@@ -460,6 +506,9 @@ std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules
     if (list.overflowed()) {
         result.too_long = true;
         return result;
+    }
+    if (columns == PlainColumns::omit) {
+        result.omitted_columns = omit_plain_columns(list.tokens());
     }
     NestingMeter meter;
     for (const TokenList::Token &token : list.tokens()) {

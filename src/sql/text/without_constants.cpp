@@ -23,7 +23,7 @@ class ConstantRemover {
 
     void word(const char *text, size_t size) {
         const std::string_view word(text, size);
-        const auto is = [word](std::string_view key) { return equals_ignoring_case(word, key); };
+        const auto is = [word](std::string_view key) { return spells(word, key); };
         // As in 'O'Brien'. Two such mistakes pass the scanner, because the number of quotes is even.
         const auto at = static_cast<size_t>(text - sql_.data());
         if (sql_.substr(0, at).ends_with('\'') || sql_.substr(at + size).starts_with('\'')) {
@@ -86,7 +86,7 @@ class ConstantRemover {
 
   private:
     void end_safe_part() { safe_size_ = std::min(safe_size_, out_.size()); }
-    bool follows(std::string_view token) const { return equals_ignoring_case(last_, token); }
+    bool follows(std::string_view token) const { return spells(last_, token); }
     bool ends_in_word() const { return TokenReader::is_name_part(last_.back()); }
     void copy(std::string_view token) {
         const bool has_gap = !out_.empty() && (last_.empty() ? is_space(*(token.data() - 1))
@@ -100,16 +100,15 @@ class ConstantRemover {
     // Hides the columns after the first few of a SELECT or an UPDATE.
     void follow_list(std::string_view token) {
         constexpr size_t kShownListBytes = 60;
-        constexpr std::string_view kEnds[] = {"from",   "where",     "into", "union", "intersect",
-                                              "except", "returning", ";",    ")"};
-        const auto is = [&](std::string_view key) { return equals_ignoring_case(token, key) && !follows("."); };
+        const auto is = [&](const auto &...keys) { return (spells(token, keys) || ...) && !follows("."); };
         if (list_start_ == std::string::npos) {
-            list_start_ = is("select") || is("set") ? out_.size() : list_start_;
+            list_start_ = is("select", "set") ? out_.size() : list_start_;
         } else if (token == "(" || token == "[") {
             list_depth_++;
         } else if (list_depth_ > 0) {
             list_depth_ -= token == ")" || token == "]" ? 1 : 0;
-        } else if (std::ranges::any_of(kEnds, is) && !follows("distinct")) {
+        } else if (is("from", "where", "into", "union", "intersect", "except", "returning", ";", ")") &&
+                   !follows("distinct")) {
             list_start_ = std::string::npos;
             hides_list_ = false;
         } else if (token == "," && out_.size() >= list_start_ + kShownListBytes) {

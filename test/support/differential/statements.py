@@ -18,6 +18,7 @@ FAMILIES = {
         TABLE {items} ORDER BY id LIMIT {small}
         WITH few AS (SELECT * FROM {items} WHERE id < {i}) SELECT sum(n) FROM few
         SELECT i.id, c.t FROM {items} i JOIN constants c ON c.id = i.id ORDER BY 1
+        SELECT i.id, i.n AS "N", "i".t, i.id FROM {items} i ORDER BY 1
         SELECT id, n FROM {serials} ORDER BY id, n
         SELECT count(*) FROM {serials} WHERE n = {v}
         SELECT id FROM {deferred} ORDER BY id

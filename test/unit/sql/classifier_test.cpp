@@ -677,3 +677,45 @@ TEST(a_zero_byte_is_doubtful) {
     const Classification what = classify_text(std::string_view("SELECT 1\0; LISTEN x", 20), {});
     assert_int_equal(what.effects, kUnknownEffects);
 }
+
+// In parentheses, a SELECT has the same tree, but the parser gets all of its columns.
+TEST(omitting_plain_columns_does_not_change_the_classification) {
+    const std::string too_long = "t." + std::string(70, 'c');
+    const std::string items[] = {"t.a",
+                                 "T.B AS c",
+                                 "\"t\".\"Mixed\"",
+                                 "s.t.d AS \"E\"",
+                                 "t.select AS from",
+                                 "t.\"x\"\"y\"",
+                                 "t.Größe",
+                                 too_long,
+                                 "pg_temp.t.e",
+                                 "s.f(t.g, t.h, t.i)",
+                                 "t.j k",
+                                 "t.*",
+                                 "t.l::s.m",
+                                 "current_user",
+                                 "t.n + t.o",
+                                 "t.nextval",
+                                 "t.p[1]",
+                                 "(t).q",
+                                 "1",
+                                 "set_config('a.b', 'c', true)"};
+    std::mt19937 random(1);
+    size_t omitted = 0;
+    for (int round = 0; round < 500; round++) {
+        std::string sql = round % 4 == 0 ? "SELECT DISTINCT t.z" : "SELECT " + items[random() % 12];
+        for (size_t count = random() % 6; count > 0; count--) {
+            sql += ", " + items[random() % (random() % 2 == 0 ? 5 : std::size(items))];
+        }
+        sql += round % 3 == 0 ? " FROM s.t, s.u AS v, s.w" : "";
+        const Classification shortened = classify_text(sql, {});
+        const Classification whole = classify_text("(" + sql + ")", {});
+        if (describe(shortened) != describe(whole) || shortened.attributes != whole.attributes ||
+            shortened.builtins != whole.builtins || whole.kind == StatementKind::unknown) {
+            fail_msg("%s: %s", sql.c_str(), describe(shortened).c_str());
+        }
+        omitted += canonical_text(sql, {}, PlainColumns::omit)->omitted_columns.size();
+    }
+    assert_true(omitted > 200);
+}
