@@ -28,7 +28,8 @@ _FIRST_SIGHT = [
     replace(workloads.ORM_SHAPES, name="first-sight-orm", shapes=10**12),
     replace(workloads.SHORT_SHAPES, name="first-sight-short", shapes=10**12),
 ]
-_WORKLOADS = {f"app-{workload.name}": [workload] for workload in [*workloads.WORKLOADS, workloads.NEW_SYNTAX, *workloads.WITH_STATE]}
+_COMPARED = [*workloads.WORKLOADS, workloads.RARE_SHAPES, workloads.POSTGREST, workloads.NEW_SYNTAX, *workloads.WITH_STATE]
+_WORKLOADS = {f"app-{workload.name}": [workload] for workload in _COMPARED}
 _WORKLOADS[FIRST_SIGHT_CELL] = _FIRST_SIGHT
 ALL_CELLS = list(_WORKLOADS)
 
@@ -49,7 +50,7 @@ class _Match(Tournament):
     """The rounds of one workload."""
 
     def __init__(self, setup: Setup, workload: Workload, proxies: list[Proxy], chosen: argparse.Namespace):
-        cell = Cell("simple", workload.clients, label=f"app-{workload.name}", user=workload.user)
+        cell = Cell(workload.protocol, workload.clients, label=f"app-{workload.name}", user=workload.user)
         super().__init__(setup, proxies, [cell], chosen.seconds, chosen.jobs)
         self._cluster, self._workload = setup.cluster, workload
         scripts = setup.session.make("scripts")
@@ -141,7 +142,7 @@ def _play(setup: Setup, workload: Workload, chosen: argparse.Namespace, found: d
             running.callback(proxy.stop)
             proxies.append(proxy)
             found["proxies"][proxy.name] = proxy.version()
-            if isinstance(proxy, PgBalancer) and workload.shapes == workloads.SHAPES:
+            if isinstance(proxy, PgBalancer) and workload.shapes == workloads.SHAPES and workload.has_known_shapes:
                 _show_every_shape(proxy, workload)
         match = _Match(setup, workload, proxies, chosen)
         running.callback(match.stop)

@@ -1,6 +1,6 @@
 """What applications commonly do, as data: the benchmark measures these workloads, and a system test counts their statements.
 
-A workload runs in a database of its own, in the simple protocol. Each client has rows of its own, so no client waits for a lock.
+A workload runs in a database of its own. Each client has rows of its own, so no client waits for a lock.
 Updated tables have room in each page for new row versions.
 """
 
@@ -32,6 +32,9 @@ class Workload:
     first: str = ""  # sent once, at the start of a session
     for_pgbouncer: str = ""  # the one Query that replaces `first` and `statements`, since pgbouncer does not keep settings
     shapes: int = 0  # how many values :shape takes
+    has_known_shapes: bool = True  # pgbalancer sees each of them before the measurement
+    protocol: str = "simple"  # of pgbench; the others bind the variables
+    variables: dict[str, str] = field(default_factory=dict)
     extensions: tuple[str, ...] = ()
     since_postgres: int = 0
     user: str = "app"
@@ -64,7 +67,8 @@ class Workload:
         """Writes the script into the directory; returns the arguments that make pgbench run it."""
         path = directory / f"{self.name}{'-pgbouncer' if pgbouncer else ''}.sql"
         path.write_text(self.script(pgbouncer))
-        return "-D", "is_new=1", "-f", str(path), *(["-C"] if self.reconnects else [])
+        variables = [f"--define={name}={value}" for name, value in ({"is_new": "1"} | self.variables).items()]
+        return *variables, "-f", str(path), *(["-C"] if self.reconnects else [])
 
     def create(self, cluster: PostgresCluster, dbname: str) -> None:
         """Fills an empty database that app owns, and waits until the standbys have it."""
@@ -191,6 +195,7 @@ SERIAL = Workload(
     cleanup="TRUNCATE events",
 )
 ORM_SHAPES = Workload("shapes-orm", _ENTITY_TABLES, (_ORM_SELECT,), shapes=SHAPES)
+RARE_SHAPES = replace(ORM_SHAPES, name="shapes-orm-rare", has_known_shapes=False)
 SHORT_SHAPES = Workload("shapes-short", _ITEMS, ("SELECT i:shape.price FROM items i:shape WHERE id = :id",), shapes=SHAPES)
 SEARCH_PATHS = Workload(
     "search-paths",
@@ -208,6 +213,24 @@ DYNAMIC = Workload("dynamic", _COUNTERS + _BUMP_IN, ("SELECT bump_in('counters',
 # As Django writes JSONObject().
 NEW_SYNTAX = Workload(
     "new-syntax", _ITEMS, ("SELECT JSON_OBJECT((('a')::text) VALUE price RETURNING JSONB) FROM items WHERE id = :id",), since_postgres=16
+)
+# A request of PostgREST, which binds the settings' values and even a name.
+POSTGREST = Workload(
+    "postgrest",
+    _ITEMS,
+    (
+        "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY",
+        "SELECT set_config('search_path', :path, true), set_config(:name, :value, true), set_config('role', :role, true),"
+        " set_config('request.jwt.claims', :id, true), set_config('request.method', :method, true),"
+        " set_config('request.path', :url, true), set_config('request.headers', :none, true), set_config('request.cookies', :none, true)",
+        "WITH source AS (SELECT public.items.* FROM public.items WHERE public.items.id = :id)"
+        " SELECT pg_catalog.count(t) AS page_total, coalesce(json_agg(t), '[]') AS body,"
+        " nullif(current_setting('response.headers', true), '') AS headers, nullif(current_setting('response.status', true), '') AS status"
+        " FROM (SELECT * FROM source) t",
+        "COMMIT",
+    ),
+    protocol="prepared",
+    variables=dict(path="public", name="statement_timeout", value="8s", role="app", method="GET", url="/items", none="{}"),
 )
 VOUCHED = replace(DYNAMIC, name="dynamic-vouched", settings={"stateless_function_list": "bump_in"})
 
