@@ -65,7 +65,8 @@ def pytest_collection_modifyitems(config, items):
         items[:] = [item for item in items if areas.is_named(areas.QUICK, item.path.stem, item.name)]
     for item in items:
         own = item.get_closest_marker("timeout")
-        item.add_marker(pytest.mark.timeout((own.args[0] if own else float(config.getini("timeout"))) * PATIENCE), append=False)
+        default = float(config.getini("timeout")) * (5 if item.get_closest_marker("long") else 1)
+        item.add_marker(pytest.mark.timeout((own.args[0] if own else default) * PATIENCE), append=False)
         if (since := item.get_closest_marker("since_postgres")) and postgres_major() < since.args[0]:
             item.add_marker(pytest.mark.skip(reason=f"needs PostgreSQL {since.args[0]}"))
     items.sort(key=lambda item: not item.path.stem.startswith(SLOWEST))
