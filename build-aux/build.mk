@@ -122,6 +122,7 @@ build/training/%.o: build/units/%.cpp build/config.mk
 	$(call say,CXX,$@)$(compile) -w -fprofile-generate -iquote . -MMD -MP -c -o $@ $<
 # The training needs only the folders that a worker uses, so the others compile beside the second pass.
 untrained := common config shm ipc authenticator pgclient
+$(filter-out $(untrained:%=build/obj/units/%.o),$(filter build/obj/units/%,$(LIBRARY_OBJECTS))): | build/training/done
 build/training/done: $(trained:%=build/training/%.o) build/obj/test/bench/training.o $(untrained:%=build/obj/units/%.o)
 	$(call say,LINK,build/training/training)$(link) -fprofile-generate -o build/training/training $^ $(PACKAGE_LIBS)
 	@rm -f build/training/*.gcda
