@@ -48,14 +48,36 @@ std::set<uint64_t> defaults_keys(const Classification &what) {
 }
 
 // Whether the statement may end the effect of a SET LOCAL, or undo a SET or DDL.
-bool ends_changes(StatementKind kind) {
-    return kind == StatementKind::savepoint || kind == StatementKind::commit || kind == StatementKind::rollback;
+bool ends_changes(const Classification &what) {
+    return what.kind == StatementKind::savepoint || what.kind == StatementKind::commit ||
+           what.kind == StatementKind::rollback || what.ends_transaction;
 }
 
-void note_parse_context(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
-    if (changes_parse_context(what, effects, text) ||
-        (session.this_lease.statements.has_private_context() && ends_changes(what.kind))) {
-        session.this_lease.statements.use_private_context();
+// Returns the parse context after a statement that only sets locally. Applications that set a role or a search_path in
+// each transaction can then keep their prepared statements and plans. Outside a block, the settings' end is not seen.
+std::optional<std::string> context_after_local_settings(const Session &session, std::string_view text,
+                                                        std::string_view bound) {
+    constexpr size_t kLongest = 4096;
+    const Lease &lease = session.this_lease;
+    const bool in_block =
+        session.server()->transaction_status() == 'T' || lease.traces.has_sent(sent_kind(StatementKind::begin));
+    const std::string &before = lease.statements.parse_context(*session.settings.now());
+    const std::optional<std::string> key = in_block && !lease.traces.has_sent(kSentEnds) && text.size() < kLongest
+                                               ? key_of_local_settings(text, bound)
+                                               : std::nullopt;
+    return key && before.size() + key->size() < kLongest ? std::optional(before + '\1' + *key) : std::nullopt;
+}
+
+void note_parse_context(Session &session, const Classification &what, uint32_t effects, std::string_view text,
+                        std::string_view bound) {
+    LeaseStatements &statements = session.this_lease.statements;
+    if (!changes_parse_context(what, effects, text) && !(statements.has_private_context() && ends_changes(what))) {
+        return;
+    }
+    if (auto context = what.only_sets_locally ? context_after_local_settings(session, text, bound) : std::nullopt) {
+        statements.use_local_context(std::move(*context));
+    } else {
+        statements.use_private_context();
     }
 }
 
@@ -320,7 +342,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     }
     lease.changes.note_statement(session, statement, effects, text);
     session.options.note_statement(what);
-    note_parse_context(session, what, effects, text);
+    note_parse_context(session, what, effects, text, bound);
     if (what.kind == StatementKind::commit_prepared ||
         (what.ends_transaction && what.kind != StatementKind::unknown &&
          lease.changes.needs_two_phase_note(memory_of(*session.server()).changed_tables))) {

@@ -82,7 +82,10 @@ void LocalSettings::note_bind(Session &session, const StatementRef &statement, s
     messages.begin('P').string("").string(text).bytes(types).end();
     messages.begin('B').string("").string("").bytes(values).end();
     messages.begin('E').string("").u32(0).end();
-    changes_parsing_ |= session.this_lease.statements.has_private_context();
+    if (session.this_lease.statements.has_private_context()) {
+        changes_parsing_ = true;
+        sent.parse_context = session.this_lease.statements.parse_context(*session.settings.now());
+    }
 }
 
 void LocalSettings::end_read(Session &session, size_t completed) {
@@ -148,7 +151,14 @@ void LocalSettings::repeat(Session &session) {
 }
 
 void LocalSettings::apply_parse_context(Session &session) const {
-    if (changes_parsing_ && !session.this_lease.statements.has_private_context()) {
+    if (!changes_parsing_ || session.this_lease.statements.has_private_context()) {
+        return;
+    }
+    const auto last =
+        std::find_if(kept_.rbegin(), kept_.rend(), [](const Statement &each) { return !each.parse_context.empty(); });
+    if (last != kept_.rend()) {
+        session.this_lease.statements.use_local_context(last->parse_context);
+    } else {
         session.this_lease.statements.use_private_context();
     }
 }

@@ -61,7 +61,7 @@ class LocalSettings {
 
     // Sends the kept statements to the session's server connection, after its BEGIN.
     void repeat(Session &session);
-    // Keeps the texts that the session parses from being shared, if a setting such as search_path has changed.
+    // Gives the session the parse context of the kept statements, if a setting such as search_path has changed.
     void apply_parse_context(Session &session) const;
     // Ends a transaction that has not opened on the primary. Returns the ParameterStatus messages for that.
     std::string end(Session &session, bool commits) const;
@@ -77,7 +77,8 @@ class LocalSettings {
         // Only of a session's setting: its name, and a statement without parameters that sets it.
         std::string name;
         std::string text;
-        std::string messages; // Parse, Bind and Execute
+        std::string messages;      // Parse, Bind and Execute
+        std::string parse_context; // after the statement; empty if it is the session's, or after an upgrade
     };
     bool has(Kind kind) const;
     void keep(Session &session, Statement next);

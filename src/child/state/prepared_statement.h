@@ -398,6 +398,8 @@ class LeaseStatements {
     }
     // Takes a new private key, because the session has set or defined something that other sessions do not see.
     void use_private_context();
+    // Takes a key that sessions with the same settings also get; see key_of_local_settings().
+    void use_local_context(std::string key) { private_context_ = std::make_unique<std::string>(std::move(key)); }
     bool has_private_context() const { return private_context_ != nullptr; }
     void use_shared_context() { private_context_.reset(); }
     void carry(StateArchive &archive);
@@ -437,7 +439,8 @@ class LeaseStatements {
   private:
     static constexpr char kPrivateMark = '\0'; // begins a private key; no setting's name begins with a NUL
 
-    // A random parse context that keeps this lease's statements from being shared; null while they may be shared.
+    // The parse context, while it differs from that of the session's settings. A random one keeps this lease's
+    // statements from being shared.
     std::unique_ptr<std::string> private_context_;
     const PreparedStatement *compared_ = nullptr;
 };

@@ -1,11 +1,13 @@
 #include "child/state/statement_text.h"
 
 #include "child/protocol/wire.h"
+#include "child/state/parameter_set.h"
 #include "common/json.h"
 #include "common/text.h"
 #include "sql/classifier.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <optional>
 
 namespace pgbalancer {
@@ -112,6 +114,25 @@ bool calls_set_config_for_others(std::string_view text) {
         }
     }
     return false;
+}
+
+std::optional<std::string> key_of_local_settings(std::string_view text, std::string_view bound) {
+    std::string key = std::string(text) + '\0';
+    size_t number = 0;
+    for (size_t at = 0; const auto arguments = next_set_config(text, at); number++) {
+        const std::optional<std::string_view> name = value_of(arguments->name, bound);
+        if (arguments->pairs || !name) {
+            return std::nullopt;
+        }
+        if (affects_parsing(lower_case(*name))) {
+            const std::optional<std::string_view> value = value_of(arguments->value, bound);
+            if (!value) {
+                return std::nullopt;
+            }
+            key += fmt::format("{} {} {} {}", number, *name, value->size(), *value);
+        }
+    }
+    return key;
 }
 
 bool is_simple_set(const Classification &what, uint32_t effects, std::string_view text, bool has_role) {

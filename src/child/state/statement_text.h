@@ -32,6 +32,9 @@ std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_v
 std::optional<std::vector<std::string>> custom_settings_in_arguments(std::string_view text, std::string_view bound);
 // Whether the text calls set_config for a setting that is built in, or whose name is not a plain literal.
 bool calls_set_config_for_others(std::string_view text);
+// For a text that only sets locally: a key that is equal only if the settings that affect parsing get equal values.
+// Returns nullopt if a name or such a value is not known.
+std::optional<std::string> key_of_local_settings(std::string_view text, std::string_view bound);
 
 // A SET or RESET in progress. The session applies it to its settings when it has succeeded.
 struct PendingSetting {

@@ -4,6 +4,7 @@ and for no other client. PostgreSQL is the oracle.
 
 import contextlib
 import random
+import re
 
 import pytest
 
@@ -274,3 +275,45 @@ def test_random_transactions_get_the_answers_of_postgresql(target, pair, client,
             statuses[number] = expected[1][-1]
             on_standby += ours[number].parameters["pgbalancer.node_role"] == "standby"
         assert on_standby > 50
+
+
+LOCAL_PATHS = {
+    "SET LOCAL": lambda schema, number: fe.query(f"SET LOCAL search_path = {schema}"),
+    "bound, beside a value that varies": lambda schema, number: batch(
+        ("SELECT set_config($1, $2, true), set_config('app.request', $3, true)", "search_path", schema, str(number))
+    ),
+}
+
+
+@pytest.mark.parametrize("way", LOCAL_PATHS)
+@pytest.mark.parametrize("begin", ["BEGIN READ ONLY", "BEGIN ISOLATION LEVEL SERIALIZABLE"], ids=["standby", "primary"])
+def test_a_statement_stays_prepared_for_the_clients_with_the_same_local_search_path(session_directory, pair, stack, way, begin):
+    """The parameter has another type in each schema, so a statement of the other schema would give a wrong answer or an error."""
+    dbname = stack.enter_context(pair.database("local_paths"))
+    for schema, value in ("numbers", "7"), ("texts", "'07'::text"):
+        pair.primary.query(f"CREATE SCHEMA {schema}; CREATE TABLE {schema}.t AS SELECT {value} AS v", dbname=dbname)
+    pair.await_replay()
+    balancer = PgBalancer(session_directory, pair, **SETTINGS | {"num_init_children": 1, "max_pool": 2})
+    stack.callback(balancer.stop)
+    options = "-c pgbalancer.report_route=on -c log_min_duration_statement=0"
+    clients = [(stack.enter_context(connected(balancer, dbname, "postgres", options=options)), one) for one in ["numbers", "texts"] * 2]
+    await_standby(clients[0][0], "SELECT v FROM numbers.t")
+
+    def parses():
+        return sum(len(re.findall(r"parse \w+: SELECT v FROM t WHERE", server.log_text())) for server in pair.servers)
+
+    def play(numbers):
+        for number in numbers:
+            for client, schema in clients:
+                client.rows(begin)
+                client.ask(LOCAL_PATHS[way](schema, number))
+                parse = b"" if number else fe.parse("s", "SELECT v FROM t WHERE v = $1")
+                reply = client.ask(parse + fe.bind("", "s", [b"07"]) + fe.execute() + fe.sync())
+                assert [message.values for message in reply if message.kind == b"D"] == [[b"7" if schema == "numbers" else b"07"]]
+                client.rows("COMMIT")
+
+    play(range(2))
+    assert balancer.command("ctl", "reconnect").returncode == 0
+    before = parses()
+    play(range(2, 12))
+    assert 2 <= parses() - before <= 8  # each schema's statement, on at most two connections of each node
