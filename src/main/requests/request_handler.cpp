@@ -31,7 +31,7 @@ constexpr std::chrono::nanoseconds kMinPauseTimeout = 100ms;
 constexpr auto kReconnectTimeout = 1000ms;
 // How long an answer waits for a canceled operation to end.
 constexpr auto kCancelTimeout = 10s;
-// The longest that an attach waits for the health checks of a server that has just started.
+// The longest that an attach waits for the health checks of a server that has just started, or for the members.
 constexpr auto kAttachTimeout = 7s;
 
 bool is_about_node(RequestKind kind) {
@@ -307,8 +307,22 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
         wait(drained);
         return std::nullopt;
     }
+    // A new primary takes effect only when all pgbalancers have held their writes, and the next request may need it.
+    if (request.kind == RequestKind::attach && outcome.code == AnswerCode::done && is_becoming_primary(request.node)) {
+        wait({.requester = &from,
+              .tag = request.tag,
+              .kind = request.kind,
+              .node = request.node,
+              .deadline = monotonic_now() + kAttachTimeout,
+              .result = std::move(outcome.message)});
+        return std::nullopt;
+    }
     outcome = with_storage_warning(std::move(outcome));
     return request.kind == RequestKind::detach ? with_stop_warnings(std::move(outcome), request.node) : outcome;
+}
+
+bool RequestHandler::is_becoming_primary(int node) const {
+    return watchdog_ != nullptr && nodes_.nominee() == node && nodes_.agreed_primary() != node;
 }
 
 RequestHandler::Outcome RequestHandler::with_stop_warnings(Outcome outcome, int node) const {
@@ -555,6 +569,10 @@ void RequestHandler::wait(Waiting waiting) {
 // Returns the answer to a waiting request, or nullopt to keep waiting. A request that another has undone is a conflict.
 std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting &waiting) const {
     const bool late = waiting.deadline != 0ns && monotonic_now() >= waiting.deadline;
+    if (!waiting.result.empty()) {
+        return late || !is_becoming_primary(waiting.node) ? std::optional(Outcome{.message = waiting.result})
+                                                          : std::nullopt;
+    }
     if (waiting.kind == RequestKind::pause) {
         if (service_.stopping()) {
             return unavailable("pgbalancer is shutting down");
@@ -616,7 +634,8 @@ void RequestHandler::poll_waiting() {
         poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
     for (const auto &[waiting, outcome] : done) {
-        const bool was_postponed = may_cancel_recovery(waiting.kind) || waiting.kind == RequestKind::attach;
+        const bool was_postponed =
+            may_cancel_recovery(waiting.kind) || (waiting.kind == RequestKind::attach && waiting.result.empty());
         const std::optional<Outcome> now = !was_postponed ? outcome
                                            : is_for_leader(waiting.kind)
                                                ? unavailable("this pgbalancer is no longer the leader; try again")

@@ -145,6 +145,7 @@ class RequestHandler {
         bool asked_to_wait = false;        // pause: the request gave a time to wait
         bool configures = false;           // reload: it changes parameters, which applies to all pgbalancers
         RequestBody request = {};          // attach, promote and cancel_operation
+        std::string result = {};           // attach: the answer, if the request has been carried out
     };
     // The fields of an answer, except the tag.
     struct Outcome {
@@ -181,6 +182,7 @@ class RequestHandler {
     Outcome follow_site(const RequestBody &request, const UniqueFd &text);
     Outcome store_start(const Operations::StartResult &begun);
     std::optional<Outcome> cancel(RequestBody request, Requester &from);
+    bool is_becoming_primary(int node) const;
     Outcome with_stop_warnings(Outcome outcome, int node) const;
     Outcome with_storage_warning(Outcome outcome) const;
     Outcome save_schedules(const Scheduler::Answer &result) const;

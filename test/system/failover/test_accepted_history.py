@@ -231,6 +231,21 @@ def test_no_failover_starts_beside_a_server_that_was_promoted_by_hand_and_lacks_
     assert role_of(other) != "primary" and not outcomes(balancer, "failover")
 
 
+def test_every_member_has_the_new_primary_when_a_forced_attach_is_answered(moving, guards):
+    old, new, _ = moving.nodes
+    balancers = guards(3, failover_confirm_time="1h", wd_priority0=9)
+    new.query("ALTER SYSTEM SET primary_conninfo = ''")
+    new.query("SELECT pg_reload_conf()")
+    await_condition(lambda: role_of(new) == "lost")
+    commit(balancers[0], old)
+    end(old, signal.SIGINT)
+    new.query("SELECT pg_promote()")
+    await_states(balancers, "down", "quarantined", "up")
+    members = [RestClient(balancer.rest_port) for balancer in balancers]
+    assert members[1].post("/api/v1/nodes/1/attach", {"force": True}).status == 200
+    assert [member.get("/api/v1/health").json["primary_node"] for member in members] == [1, 1, 1]
+
+
 def test_the_standbys_show_that_the_primary_and_the_saved_state_were_set_back(moving, guard):
     """The operator decides, and may keep the older data. Even then, the only copies of the commits are not overwritten."""
     old = moving.primary
