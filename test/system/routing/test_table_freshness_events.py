@@ -419,7 +419,7 @@ def test_reads_leave_a_standby_whose_replay_waits_for_a_lock(serve):
     service.reload(sr_check_period="1h")
     with standby_settings(service.standby, max_standby_streaming_delay=-1), connected(service.standby, service.dbname) as report:
         report.rows(f"BEGIN; {READ}")
-        service.primary.query("ALTER TABLE orders ADD COLUMN note text", dbname=service.dbname)
+        service.primary.query("BEGIN; LOCK orders; COMMIT", dbname=service.dbname)  # after DDL, the catalog could be the reason
         await_lock_wait(service.standby)
         service.writer.send(fe.query(f"/*+ pgbalancer: node=1 */ {READ}"))
         await_lock_wait(service.standby, "mode = 'AccessShareLock'")
