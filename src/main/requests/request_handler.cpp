@@ -560,7 +560,7 @@ void RequestHandler::on_reloaded(const ReloadProblems &gaps) {
 // ---- Waiting for workers ----
 
 void RequestHandler::wait(Waiting waiting) {
-    waiting_.push_back(waiting);
+    waiting_.push_back(std::move(waiting));
     if (!poll_timer_.pending()) {
         poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
