@@ -1,5 +1,7 @@
 #include "common/state_archive.h"
 
+#include "common/varint.h"
+
 namespace pgbalancer {
 
 namespace {
@@ -9,26 +11,12 @@ constexpr size_t kShortestSharedText = 16; // a reference would not be shorter
 
 } // namespace
 
-// Seven bits in each byte, the lowest first. The highest bit says that another byte follows.
-void StateArchive::write_number(uint64_t number) {
-    for (; number >= 0x80; number >>= 7) {
-        written_.push_back(static_cast<char>(number | 0x80));
-    }
-    written_.push_back(static_cast<char>(number));
-}
+void StateArchive::write_number(uint64_t number) { append_varint(written_, number); }
 
 uint64_t StateArchive::read_number(std::string_view &from) {
-    uint64_t number = 0;
-    for (unsigned shift = 0; shift < 64 && !from.empty(); shift += 7) {
-        const auto byte = static_cast<uint8_t>(from.front());
-        from.remove_prefix(1);
-        number |= uint64_t{byte & 0x7fU} << shift;
-        if (byte < 0x80) {
-            return number;
-        }
-    }
-    ok_ = false;
-    return 0;
+    const std::optional<uint64_t> number = take_varint(from);
+    require(number.has_value());
+    return number.value_or(0);
 }
 
 // Reads up to the next field with this number. Returns false if the current record has none.

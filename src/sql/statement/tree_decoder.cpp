@@ -1,5 +1,7 @@
 #include "sql/statement/tree_decoder.h"
 
+#include "common/varint.h"
+
 #include <algorithm>
 #include <bit>
 #include <cstddef>
@@ -9,19 +11,6 @@
 namespace pgbalancer {
 
 namespace {
-
-std::optional<uint64_t> take_varint(std::string_view &bytes) {
-    uint64_t value = 0;
-    for (unsigned shift = 0; shift < 64 && !bytes.empty(); shift += 7) {
-        const auto byte = static_cast<uint8_t>(bytes.front());
-        bytes.remove_prefix(1);
-        value |= uint64_t{byte & 0x7fU} << shift;
-        if (byte < 0x80) {
-            return value;
-        }
-    }
-    return std::nullopt;
-}
 
 template <class Value> Value &member_at(ProtobufCMessage &message, size_t offset) {
     return *reinterpret_cast<Value *>(reinterpret_cast<std::byte *>(&message) + offset);
