@@ -222,7 +222,7 @@ void SchemaChange::on_own_query(Session &session, const OwnAnswer &answer) {
              end_attempt_query(in_block_, stage_ == Stage::ending ? AttemptEnd::fail : AttemptEnd::undo, settings_));
         return;
     }
-    const bool may_fail = stage_ == Stage::beginning || (is_sleep && is_cancelled_) ||
+    const bool may_fail = stage_ == Stage::beginning || stage_ == Stage::examining || (is_sleep && is_cancelled_) ||
                           (stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'E');
     if (error && !may_fail) {
         server_->give_up(); // the connection may still have the savepoint or the attempt's settings
@@ -237,6 +237,7 @@ void SchemaChange::on_own_query(Session &session, const OwnAnswer &answer) {
         }
         break;
     case Stage::beginning: on_attempt_begun(session, error ? "" : answer.text()); break;
+    case Stage::examining: run_or_undo(session, !error && !answer.text().empty()); break;
     case Stage::ending: pass_answer(session); break;
     case Stage::stepping_back: step_back(session); break;
     case Stage::leaving: leave(session); break;
@@ -247,20 +248,21 @@ void SchemaChange::on_own_query(Session &session, const OwnAnswer &answer) {
     }
 }
 
-void SchemaChange::begin_attempt(const Session &session) {
-    in_block_ = server_->transaction_status() == 'T';
+AttemptPlace SchemaChange::place(const Session &session) const {
     const Traces &traces = session.this_lease.traces;
-    const BeginQuery query =
-        begin_attempt_query({.in_block = in_block_,
-                             .may_have_transaction_lock = traces.may_have_transaction_lock(),
-                             .has_set_timeout = server_->settings()->find("lock_timeout") != nullptr,
-                             .may_have_set_timeout = traces.ever_had(kSetsSetting),
-                             .has_several_statements = repeatable_statements_ > 1,
-                             .text = text_},
-                            attempt_.length);
+    return {.length = attempt_.length,
+            .in_block = in_block_,
+            .may_have_transaction_lock = traces.may_have_transaction_lock(),
+            .has_set_timeout = server_->settings()->find("lock_timeout") != nullptr,
+            .may_have_set_timeout = traces.ever_had(kSetsSetting),
+            .has_several_statements = repeatable_statements_ > 1,
+            .text = text_};
+}
+
+void SchemaChange::ask(const Session &session, Stage next, const AttemptQuery &query) {
     // Later attempts differ in their lengths. A stale connection may have lost its prepared statements.
     if (timed_out_ms_ != 0 || server_->stale() || session.pool()->is_behind_pooler()) {
-        send(Stage::beginning, query.text());
+        send(next, query.text());
         return;
     }
     OwnRequest request;
@@ -268,18 +270,31 @@ void SchemaChange::begin_attempt(const Session &session) {
         request.batch.push_back({.text = text});
     }
     request.batch[query.check].prepared = worker_.own_statement(query.statements[query.check]);
-    submit(Stage::beginning, std::move(request));
+    submit(next, std::move(request));
+}
+
+void SchemaChange::begin_attempt(const Session &session) {
+    in_block_ = server_->transaction_status() == 'T';
+    ask(session, Stage::beginning, begin_attempt_query(place(session)));
 }
 
 void SchemaChange::on_attempt_begun(Session &session, std::string_view answer) {
     const std::optional<AttemptSettings> found = read_attempt_settings(answer);
     settings_ = found.value_or(AttemptSettings{});
-    if (found && !is_cancelled_) {
-        run(session);
-    } else if (found || in_block_) {
-        send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, settings_));
-    } else {
+    if (!found && !in_block_) {
         leave(session);
+    } else if (settings_.has_stored_code || settings_.has_locks) {
+        ask(session, Stage::examining, examination_query(place(session), settings_));
+    } else {
+        run_or_undo(session, found.has_value());
+    }
+}
+
+void SchemaChange::run_or_undo(Session &session, bool may_run) {
+    if (may_run && !is_cancelled_) {
+        run(session);
+    } else {
+        send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, settings_));
     }
 }
 

@@ -5,10 +5,10 @@
 // replies. schema_change_policy.h decides when it runs again.
 //
 // A statement steps back only if that is the same as sending it later. The text (../../sql/statement/strong_locks.h)
-// and the server (begin_attempt_query()) decide that. An attempt takes these steps, each after the answer to the
-// previous one:
-//   Sync, if a batch is open; begin_attempt_query(); the client's messages; end_attempt_query().
-// Most statements get their lock at once, so the first attempt must be cheap: its check is a prepared statement.
+// and the server decide that. An attempt takes these steps, each after the answer to the previous one:
+//   Sync, if a batch is open; begin_attempt_query(); examination_query(), if needed; the client's messages;
+//   end_attempt_query().
+// Most statements get their lock at once, so the first attempt must be cheap: its checks are prepared statements.
 // Between attempts, the connection returns to the pool unless a transaction block or a pin keeps it.
 //
 // The worker owns the state, so other sessions need no memory for it. Nothing blocks.
@@ -58,6 +58,7 @@ class SchemaChange final : public ReplyHolder {
         due, // the session handles the statement next, or waits for a server connection
         syncing,
         beginning,
+        examining,
         running,
         ending,        // the statement has succeeded, or has failed with an error of its own
         stepping_back, // the statement has timed out
@@ -71,8 +72,11 @@ class SchemaChange final : public ReplyHolder {
     void submit(Stage next, OwnRequest request);
     void on_own_query(Session &session, const OwnAnswer &answer);
     void on_lock_answer();
+    AttemptPlace place(const Session &session) const;
+    void ask(const Session &session, Stage next, const AttemptQuery &query);
     void begin_attempt(const Session &session);
     void on_attempt_begun(Session &session, std::string_view answer);
+    void run_or_undo(Session &session, bool may_run);
     void run(Session &session);
     void leave(Session &session);
     void pass_answer(Session &session);

@@ -47,44 +47,74 @@ constexpr std::string_view kHarmfulLock =
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
 
+// Whether the transaction has a lock that kHarmfulLock must examine.
+constexpr std::string_view kHasLocks =
+    "EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() "
+    "AND (locktype OPERATOR(pg_catalog.=) ANY ('{{virtualxid{}}}') OR mode OPERATOR(pg_catalog.=) 'AccessShareLock' "
+    "AND relation OPERATOR(pg_catalog.<) '16384') IS NOT TRUE)";
+
+std::string set_timeout(const AttemptPlace &place) {
+    return fmt::format("pg_catalog.set_config('lock_timeout', '{}', {})",
+                       std::min<int64_t>(place.length.count(), INT_MAX), place.in_block);
+}
+
 } // namespace
 
-BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseconds length) {
+// This runs with the session's search_path.
+AttemptQuery begin_attempt_query(const AttemptPlace &place) {
+    // A scan of pg_settings takes longer than all the rest. With NULL, set_config() returns what RESET would restore.
+    const std::string_view has_set_zero =
+        place.in_block               ? "false"
+        : place.may_have_set_timeout ? "(SELECT source OPERATOR(pg_catalog.=) 'session' FROM pg_catalog.pg_settings "
+                                       "WHERE name OPERATOR(pg_catalog.=) 'lock_timeout')"
+        : place.has_set_timeout      ? "true"
+                                     : "pg_catalog.set_config('lock_timeout', NULL, true) OPERATOR(pg_catalog.<>) '0'";
+    const std::string has_locks =
+        place.in_block ? fmt::format(kHasLocks, place.may_have_transaction_lock ? "" : ",advisory") : "false";
+    std::string check = fmt::format(
+        "SELECT (pg_catalog.date_part('epoch', pg_catalog.current_setting('deadlock_timeout')::interval) "
+        "OPERATOR(pg_catalog.*) 1000)::int, "
+        "pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) ALL ('{{warning,error}}'), "
+        "{}, {}, {}, {} WHERE '0' OPERATOR(pg_catalog.=) ALL (ARRAY[pg_catalog.current_setting('lock_timeout'), "
+        "pg_catalog.current_setting('statement_timeout'), "
+        "coalesce(pg_catalog.current_setting('transaction_timeout', true), '0')]) "
+        "AND pg_catalog.has_function_privilege('pg_catalog.pg_sleep(double precision)'::pg_catalog.regprocedure, "
+        "'execute')",
+        has_set_zero, has_stored_code_condition(place.has_several_statements), has_locks, set_timeout(place));
+    if (!place.in_block) {
+        return {.statements = {std::move(check)}, .check = 0};
+    }
+    // At a higher isolation level, the transaction would keep its first attempt's snapshot, and miss the writes that
+    // pass.
+    check += " AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'";
+    return {.statements = {fmt::format("SAVEPOINT {}", kSavepoint), std::move(check)}, .check = 1};
+}
+
+AttemptQuery examination_query(const AttemptPlace &place, const AttemptSettings &found) {
     // Unlike SET LOCAL, this form causes no warning in a batch.
     constexpr std::string_view kSetsPath =
         "SELECT FROM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true) a, "
         "pg_catalog.set_config('jit', 'off', true) b";
-    // A scan of pg_settings takes longer than all the rest. With NULL, set_config() returns what RESET would restore.
-    const std::string_view has_set_zero =
-        place.in_block               ? "false"
-        : place.may_have_set_timeout ? "(SELECT source = 'session' FROM pg_settings WHERE name = 'lock_timeout')"
-        : place.has_set_timeout      ? "true"
-                                     : "set_config('lock_timeout', NULL, true) <> '0'";
-    const int64_t ms = std::min<int64_t>(length.count(), INT_MAX);
-    std::string check = fmt::format(
-        "SELECT (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000)::int, "
-        "current_setting('client_min_messages') NOT IN ('warning', 'error'), {}, "
-        "set_config('lock_timeout', '{}', false) WHERE current_setting('lock_timeout') = '0' "
-        "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
-        "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
-        "AND NOT EXISTS ({})",
-        has_set_zero, ms, unrepeatable_code_query(place.text, place.has_several_statements));
-    if (!place.in_block) {
-        return {.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
+    std::string check = "SELECT 'may step back' WHERE true";
+    if (found.has_stored_code) {
+        check += fmt::format(" AND NOT EXISTS ({})", unrepeatable_code_query(place.text, place.has_several_statements));
     }
-    // At a higher isolation level, the transaction would keep its first attempt's snapshot, and miss the writes that
-    // pass. The rollback releases the locks on the catalog, and restores the settings.
-    check +=
-        fmt::format(" AND current_setting('transaction_isolation') = 'read committed' AND NOT EXISTS ({})",
-                    fmt::format(kHarmfulLock, place.may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables));
-    // Citus can pass SET LOCAL on to its workers. Their timeout would look like an error of the statement's own.
-    return {.statements = {fmt::format("SAVEPOINT {}", kSavepoint), std::string(kSetsPath), std::move(check),
-                           fmt::format("ROLLBACK TO {}", kSavepoint),
-                           fmt::format("SELECT FROM pg_catalog.set_config('lock_timeout', '{}', true)", ms)},
-            .check = 2};
+    if (found.has_locks) {
+        check += fmt::format(
+            " AND NOT EXISTS ({})",
+            fmt::format(kHarmfulLock, place.may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables));
+    }
+    AttemptQuery query{.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
+    // The rollback restores the settings. Citus can pass SET LOCAL on to its workers, whose timeout would look like an
+    // error of the statement's own.
+    if (place.in_block) {
+        query.statements.push_back(fmt::format("ROLLBACK TO {}", kSavepoint));
+        query.statements.push_back("SELECT FROM " + set_timeout(place));
+    }
+    return query;
 }
 
-std::string BeginQuery::text() const {
+std::string AttemptQuery::text() const {
     std::string sql;
     for (const std::string &statement : statements) {
         sql.append(sql.empty() ? "" : "; ").append(statement);
@@ -99,7 +129,9 @@ std::optional<AttemptSettings> read_attempt_settings(std::string_view answer) {
     return AttemptSettings{.deadlock_timeout =
                                std::chrono::milliseconds(number_or_zero<uint32_t>(take_until(answer, kNextColumn))),
                            .wants_notices = take_until(answer, kNextColumn) == "t",
-                           .has_set_zero = take_until(answer, kNextColumn) == "t"};
+                           .has_set_zero = take_until(answer, kNextColumn) == "t",
+                           .has_stored_code = take_until(answer, kNextColumn) == "t",
+                           .has_locks = take_until(answer, kNextColumn) == "t"};
 }
 
 std::string_view restore_statement(bool in_block, const AttemptSettings &before) {

@@ -21,9 +21,13 @@ struct AttemptSettings {
     std::chrono::milliseconds deadlock_timeout{0};
     bool wants_notices = false; // by client_min_messages
     bool has_set_zero = false;  // the session itself has set lock_timeout to 0, so RESET would not restore it
+    // If either is true, examination_query() must follow.
+    bool has_stored_code = false; // which the statement may run
+    bool has_locks = false;       // from earlier statements of the transaction
 };
 
 struct AttemptPlace {
+    std::chrono::milliseconds length{0};
     bool in_block = false;
     // pg_locks does not show whether an advisory lock is the session's, which is harmless, or the transaction's.
     bool may_have_transaction_lock = false;
@@ -32,16 +36,19 @@ struct AttemptPlace {
     bool has_several_statements = false; // more than one statement of the text is repeated
     std::string_view text = {};          // the client's SQL
 };
-struct BeginQuery {
+struct AttemptQuery {
     std::vector<std::string> statements;
     size_t check = 0; // the index of the statement that takes much longer to plan than to run
 
     std::string text() const;
 };
-// Begins an attempt if stepping back is the same as sending the statement later; otherwise the answer is empty. In a
-// block, end_attempt_query() must follow in either case.
-BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseconds length);
+// Begins an attempt if the session's settings allow one; otherwise the answer is empty. In a block, end_attempt_query()
+// must follow in either case.
+AttemptQuery begin_attempt_query(const AttemptPlace &place);
 std::optional<AttemptSettings> read_attempt_settings(std::string_view answer);
+// The answer is empty if stored code or earlier locks make stepping back differ from sending the statement later. This
+// query costs the server half as much as an ALTER TABLE, and most attempts do not need it.
+AttemptQuery examination_query(const AttemptPlace &place, const AttemptSettings &found);
 
 // The statement that ends the attempt's timeout.
 std::string_view restore_statement(bool in_block, const AttemptSettings &before);

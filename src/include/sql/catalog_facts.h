@@ -227,6 +227,8 @@ std::string_view catalog_query();
 // A SELECT for the stored code that the schema changes in `ddl` may run, and that forbids an attempt
 // (child/schema_change/schema_change.h). Each row has a `reason`. Needs jit = off, and pg_catalog first in search_path.
 std::string unrepeatable_code_query(std::string_view ddl, bool has_several_statements);
+// An SQL condition that is false only if that query finds nothing. It is much cheaper, and needs no settings.
+std::string has_stored_code_condition(bool has_several_statements);
 // One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.
 struct CatalogRow {
     std::string_view kind = {}, object = {}, detail = {}, schema = {}, name = {}, text = {};

@@ -350,6 +350,14 @@ SELECT format('%s can run the function %s, which %s',
  WHERE fault IS NOT NULL
 )sql";
 
+// Whether `code` above can begin with a row. 1255 is pg_proc.
+constexpr std::string_view kHasStoredCode = R"sql(EXISTS (SELECT FROM pg_catalog.pg_event_trigger) OR EXISTS (
+  SELECT FROM pg_catalog.pg_depend
+   WHERE refclassid OPERATOR(pg_catalog.=) '1255' AND refobjid OPERATOR(pg_catalog.>=) '16384'
+     AND CASE WHEN classid OPERATOR(pg_catalog.=) ANY ('{{{}}}')
+              THEN (SELECT prolang OPERATOR(pg_catalog.<>) ALL ('{{12,13}}') FROM pg_catalog.pg_proc
+                     WHERE oid OPERATOR(pg_catalog.=) refobjid) END))sql";
+
 // An event trigger's tag cannot match a text that lacks one of the tag's words. Only these words are looked for, so
 // that the query has few variants to prepare.
 constexpr std::string_view kTagWords[] = {"alter", "create", "drop", "extension"};
@@ -366,6 +374,11 @@ std::string unrepeatable_code_query(std::string_view ddl, bool has_several_state
     // Among several statements, an earlier one fires all its triggers before the lock, and may be SET CONSTRAINTS.
     return fmt::format(kUnrepeatableCode, fmt::arg("several", has_several_statements),
                        fmt::arg("other_tags", other_tags));
+}
+
+std::string has_stored_code_condition(bool has_several_statements) {
+    // pg_constraint, pg_class, pg_type and pg_cast; and pg_trigger
+    return fmt::format(kHasStoredCode, has_several_statements ? "2606,1259,1247,2605,2620" : "2606,1259,1247,2605");
 }
 
 std::string_view catalog_digest_query() {

@@ -99,6 +99,7 @@ def outcome(client: RawClient) -> tuple[str, str]:
 # The same replies as from PostgreSQL
 
 BEGIN = query("BEGIN")
+BEGINS_ATTEMPT = "'epoch', pg_catalog.current_setting('deadlock_timeout')"
 AFTERWARDS = [query("SHOW lock_timeout"), query("RELEASE _pgb_schema_change"), query("COMMIT"), query(TIMEOUTS), query("TABLE items")]
 # The steps before the statement that waits, and that statement's step.
 CONVERSATIONS = {
@@ -726,7 +727,7 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
         create = f"CREATE {kind} TABLE IF NOT EXISTS work (n int)"  # so the table does not count as new
         for sql in [*begin, create, "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
             client.rows(sql)
-        lines = [line for line in scene.log_lines() if "epoch FROM current_setting('deadlock_timeout')" in line]
+        lines = [line for line in scene.log_lines() if BEGINS_ATTEMPT in line]
         assert not any("pg_settings" in line for line in lines)
         return tuple(sum(f" {step} " in line or " statement: " in line for line in lines) for step in ("parse", "execute"))
 
@@ -734,15 +735,30 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
     assert checks_after(5) == ((0, 0) if kind else (parsed, run + 10))
 
 
+def test_only_earlier_locks_and_stored_code_cost_an_examination(single_server_balancer, scene, raw):
+    client = raw(single_server_balancer, user="postgres", log_statement="all")
+
+    def examinations_for(*script: str) -> int:
+        before = scene.logged("may step back")
+        for sql in script:
+            client.rows(sql)
+        return scene.logged("may step back") - before
+
+    assert examinations_for("SELECT pg_advisory_lock(1)", "BEGIN", ALTER, "ROLLBACK", "ALTER TABLE items ADD a int") == 0
+    assert examinations_for("BEGIN", "TABLE others", ALTER, "ROLLBACK") == 1
+    scene.run("CREATE FUNCTION fits(int) RETURNS bool LANGUAGE sql AS 'SELECT true'; ALTER TABLE others ADD CHECK (fits(id))")
+    assert examinations_for(ALTER) == 1
+
+
 def test_a_script_makes_attempts_only_for_tables_that_others_may_use(single_server_balancer, scene, raw):
     client = raw(single_server_balancer, user="postgres", log_statement="all")
     await_catalog(client, "items")
 
     def attempts_for(*script: str) -> int:
-        before = scene.logged("epoch FROM current_setting('deadlock_timeout')")
+        before = scene.logged(BEGINS_ATTEMPT)
         client.send(*map(frontend.query, script))  # at once, so that the script does not pause
         assert [outcome(client)[1] for _ in script] == ["I"] * len(script)
-        return scene.logged("epoch FROM current_setting('deadlock_timeout')") - before
+        return scene.logged(BEGINS_ATTEMPT) - before
 
     restore = ["CREATE TABLE public.a (id int)", "CREATE SEQUENCE public.s", "ALTER TABLE public.s OWNER TO app"]
     restore += ["ALTER TABLE ONLY public.a ADD PRIMARY KEY (id)", "CREATE TABLE b (a int REFERENCES public.a)", "CREATE INDEX ON b (a)"]
@@ -758,7 +774,7 @@ def test_a_transaction_makes_one_attempt_for_a_table_until_it_releases_the_lock(
     changes = ["ALTER TABLE items ADD n int", "CREATE INDEX ON items (n)"]
     for sql in ["BEGIN", "SAVEPOINT s", *changes, "ROLLBACK TO s", *changes, "ROLLBACK", "BEGIN", *changes, "COMMIT"]:
         client.rows(sql)
-    assert scene.logged("epoch FROM current_setting('deadlock_timeout')") == 3
+    assert scene.logged(BEGINS_ATTEMPT) == 3
 
 
 @pytest.mark.parametrize("first, status", [("SELECT", "I"), ("BEGIN", "T")])
