@@ -24,7 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import procfs  # noqa: E402
 from crowd import Crowd  # noqa: E402
-from loads import ROUTING_LOADS, write_scripts  # noqa: E402
+from loads import CONNECT, ROUTING_LOADS, write_scripts  # noqa: E402
 from proxies import DATABASE, USER, Floor, PgBalancer, PgBouncer, Proxy, Setup, Unavailable, find_program  # noqa: E402
 from routing import Router, start_router  # noqa: E402
 from stage import stage  # noqa: E402
@@ -182,10 +182,10 @@ def main() -> None:
     parser.add_argument("kind", choices=KINDS)
     parser.add_argument("--protocol", choices=PROTOCOLS, default="simple")
     parser.add_argument("--clients", type=int, default=16)
-    loads = {load.name: load for load in ROUTING_LOADS}
+    loads = {load.name: load for load in [*ROUTING_LOADS, CONNECT]}
     parser.add_argument("--proxy", choices=["pgbouncer", "floor"], help="instead of pgbalancer, in perf")
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="of one worker")
-    parser.add_argument("--load", choices=loads, default="hit", help="as in the routing cells")
+    parser.add_argument("--load", choices=loads, default="hit", help="as in the cells routing-* and connect-plain")
     parser.add_argument("--transactions", type=int, default=200000, help="a tenth of it where the tool is slow")
     parser.add_argument("--transport", choices=["tcp", "unix"], default="tcp")
     parser.add_argument("--workers", type=int, default=2, help="of both, in syscalls")
