@@ -6,6 +6,7 @@ import pytest
 from support import processes
 from support.lab.switch import VIRTUAL_ADDRESS
 from support.lab.verdict import check_addresses
+from support.speed_limits import ALONE
 from support.upgrades import start_upgrade, try_upgrade, upgrade
 from support.waiting import await_condition
 
@@ -21,8 +22,9 @@ def await_returned_vote(leader):
     await_condition(lambda: "joins; voting members: 2" in leader.log_text().partition("left the watchdog cluster")[2], what="it votes")
 
 
-@pytest.mark.parametrize("members", [1, 2, 3])
-def test_the_clients_of_the_virtual_address_stay_while_each_member_upgrades(laboratory, members):
+@pytest.mark.parametrize("members, timed", [(1, False), (2, False), *(pytest.param(members, True, marks=ALONE) for members in (1, 2, 3))])
+def test_the_clients_of_the_virtual_address_stay_while_each_member_upgrades(laboratory, members, timed):
+    """A leader that needs more than two seconds to start loses the address for a while. Of three members, another then takes it."""
     lab = laboratory(members, 1, synchronous=False)
     leader = lab.await_leader()
     reigns = len(lab.addresses.reigns())
@@ -35,8 +37,9 @@ def test_the_clients_of_the_virtual_address_stay_while_each_member_upgrades(labo
             assert client.execute("SELECT count(*) FROM scratch").fetchone() == (count,)
             assert lab.await_leader() == leader
         writers.await_success()
-    assert len(lab.addresses.reigns()) == reigns
-    assert all(attempt.succeeded for writer in writers.writers.values() for attempt in writer.attempts)
+    if timed:
+        assert len(lab.addresses.reigns()) == reigns
+        assert all(attempt.succeeded for writer in writers.writers.values() for attempt in writer.attempts)
     lab.judge(writers)
 
 
