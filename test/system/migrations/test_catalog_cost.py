@@ -120,6 +120,10 @@ class Watched:
         self._counted += new
         return new
 
+    def await_idle(self) -> None:
+        """Until then, the server may not have logged all that pgbalancer has sent."""
+        await_condition(lambda: {row["status"] for row in self.balancer.show("POOL_POOLS")} <= {"idle", "unused"}, what="no query runs")
+
     def probes(self) -> int:
         return sum(int(count) for _, count in self.reader.rows("SHOW POOL_PROBES"))
 
@@ -349,6 +353,7 @@ def assert_reads_cost_nothing(watched: Watched, reads: dict[str, tuple[str, str]
         for client in one, other:
             client.rows("COMMIT")
             client.rows(on_server("DISCARD SEQUENCES"))  # txid_current() too may have run before the catalog was read
+        watched.await_idle()
         before = watched.probes(), watched.sequence_searches()
         for client, (read, route) in itertools.product([one, other] * 2, reads.items()):
             assert route_of(client, read) == route or route is None, read
@@ -356,6 +361,7 @@ def assert_reads_cost_nothing(watched: Watched, reads: dict[str, tuple[str, str]
 
 
 def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, watch):
+    """No catalog query is due while DDL runs. If it saw the DDL before the DDL's answer came, the DDL would count as made directly."""
     watched = watch(make_database(logged, BUSY_SCHEMA))
     with replay_paused(logged):
         for ddl in BOUNDED_MIGRATION:
@@ -364,7 +370,16 @@ def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, wat
             print(ddl)  # shown if the test has failed
             assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
             assert route_of(watched.reader, "TABLE changing")[0] == "primary" or ddl.startswith("CREATE TABLE made")
-        assert watched.new_queries(1) <= len(BOUNDED_MIGRATION)
+            assert watched.new_queries(1) == 1
+
+
+def test_a_migration_between_two_catalog_queries_leaves_the_reads_of_other_tables_on_the_standby(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    with replay_paused(logged), watched.connect() as client:
+        for ddl in "BEGIN", *(ddl.replace(" CONCURRENTLY", "") for ddl in BOUNDED_MIGRATION), "COMMIT":
+            run(client, ddl)
+        assert watched.new_queries(1) == 1
+        assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
 
 
 def logged_after(watched: Watched, began: int) -> list[str]:
