@@ -254,7 +254,9 @@ stage-extensions:
 	@scripts/install-dependencies all postgresql-$(installed_postgres)-postgis-3
 	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
 $(filter-out stage-long-machines,$(areas:%=stage-long-%)):
-	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%)
+	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
+# One of these tests runs up to five pgbalancers and five servers. With more at once, their health checks time out.
+stage-long-watchdog: PYTEST_JOBS = $(shell nproc)
 stage-long-machines:
 	+@$(MAKE) check-machines
 stage-deb stage-image:
