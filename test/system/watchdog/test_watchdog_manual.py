@@ -124,8 +124,10 @@ def await_members(machines: list[Machine], **counts: int) -> None:
     await_condition(seen, 30, f"there are {counts}")
 
 
-def leader(machines: list[Machine]) -> int:
-    return machines[0].members().index("LEADER")
+def leader(machines: list[Machine]) -> int | None:
+    """During a transfer, nobody leads for a moment."""
+    members = machines[0].members()
+    return members.index("LEADER") if "LEADER" in members else None
 
 
 def write(lab: Laboratory) -> None:
