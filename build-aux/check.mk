@@ -90,13 +90,16 @@ check-upgrade: $(PROGRAMS)
 VERSIONS_DIRECTORY ?= /var/cache/pgbalancer-tests
 fetched = $(VERSIONS_DIRECTORY)/$(PG)
 with_fetched = PG_BINDIR=$(fetched)/bin PATH=$(fetched)/bin:$$PATH
-.PHONY: check-version
-check-version: $(PROGRAMS)
+.PHONY: fetch-version check-version check-version-suites
+fetch-version:
 	@test -n "$(PG)" || { echo "name a version of PostgreSQL: make check-version PG=18"; exit 2; }
 	@scripts/install-dependencies tests patchelf debian-archive-keyring
 	scripts/fetch-postgres $(PG) $(fetched)
+check-version: $(PROGRAMS) fetch-version
 	$(with_fetched) $(MAKE) check-system PYTEST_ARGS='-m "not long or since_postgres" $(quoted_pytest_args)'
-	@test -n "$(AREA)" || if test -d $(fetched)/source; then $(with_fetched) PG_SOURCE=$(fetched)/source CC=$(fetched)/cc $(MAKE) check-postgres; \
+	@test -n "$(AREA)" || $(MAKE) check-version-suites
+check-version-suites: fetch-version
+	@if test -d $(fetched)/source; then $(with_fetched) PG_SOURCE=$(fetched)/source CC=$(fetched)/cc $(MAKE) check-postgres; \
 	else echo "NOT RUN: the suites of PostgreSQL $(PG), whose source Debian's archive lacks"; fi
 
 # The chroot builds in build/debian13/build, separately from this machine's build.
@@ -150,12 +153,13 @@ swapcontext_warning := 'WARNING: ASan .* support makecontext'
 asan: SANITIZER := address
 ubsan: SANITIZER := address,undefined
 sanitized = BUILD=build/$@ SANITIZE=$(SANITIZER) CXXFLAGS="-O1 -g1"
+SANITIZED_TESTS ?= $(if $(AREA),,check-unit) check-system
 asan ubsan:
-	+@$(submake) $(sanitized) all unit-tests
+	+@$(submake) $(sanitized) all $(if $(filter check-unit,$(SANITIZED_TESTS)),unit-tests)
 	@rm -f build/$@/report.*
 	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:abort_on_error=1:quarantine_size_mb=8 UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1 \
 	PGBALANCER_TEST_PATIENCE=$${PGBALANCER_TEST_PATIENCE:-4} \
-	$(MAKE) $(sanitized) check-unit check-system; status=$$?; \
+	$(MAKE) $(sanitized) $(SANITIZED_TESTS); status=$$?; \
 	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
 	if ls build/$@/report.* >/dev/null 2>&1; then tail -vn+1 build/$@/report.*; exit 1; fi; exit $$status
 
@@ -224,7 +228,10 @@ check-world: deps
 areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.py)))))
 installed_postgres = $$(pg_config --version | grep -oE "[0-9]+" | head -1)
 older_versions := pg13 pg14 pg16 pg17
-STAGES ?= simulation postgres pg18 $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image fuzz ubsan
+# The area machines has only long tests.
+short_areas := $(filter-out machines,$(areas))
+STAGES ?= simulation postgres pg18 $(short_areas:%=pg18-%) $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image fuzz \
+    ubsan $(short_areas:%=ubsan-%)
 # Tests are skipped if their programs are missing, so no stage runs unless these installations succeed.
 check-long: deps
 	@scripts/install-dependencies all chromium chromium-driver python3-selenium
@@ -239,7 +246,9 @@ stage-simulation stage-postgres:
 	+@$(thoroughly) $(@:stage-%=check-%)
 stage-pg18:
 	+@$(thoroughly) GRAMMAR=$(package_grammar) check-unit
-	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version PG=18
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version-suites PG=18
+$(short_areas:%=stage-pg18-%):
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version PG=18 AREA=$(@:stage-pg18-%=%)
 $(older_versions:%=stage-%):
 	+@$(thoroughly) check-version PG=$(@:stage-pg%=%) AREA="failover routing state"
 stage-pg19:
@@ -253,7 +262,7 @@ stage-hand-over:
 stage-extensions:
 	@scripts/install-dependencies all postgresql-$(installed_postgres)-postgis-3
 	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
-$(filter-out stage-long-machines,$(areas:%=stage-long-%)):
+$(short_areas:%=stage-long-%):
 	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
 # One of these tests runs up to five pgbalancers and five servers. With more at once, their health checks time out.
 stage-long-watchdog: PYTEST_JOBS = $(shell nproc)
@@ -264,4 +273,6 @@ stage-deb stage-image:
 stage-fuzz:
 	+@$(MAKE) fuzz FUZZ_SECONDS=60
 stage-ubsan:
-	+@$(MAKE) ubsan
+	+@$(MAKE) ubsan SANITIZED_TESTS=check-unit
+$(short_areas:%=stage-ubsan-%):
+	+@$(MAKE) ubsan AREA=$(@:stage-ubsan-%=%)

@@ -1,4 +1,5 @@
-# Each stage of `make check-long` as a job of its own. doc/dev/TESTING.md explains the stages.
+# Each stage of `make check-long` as a job of its own, except that pg18 and ubsan include their areas.
+# doc/dev/TESTING.md explains the stages.
 name: check-long
 
 on:
@@ -17,7 +18,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        run: echo "stages=$(make list-stages | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+        run: |
+          stages=$(make list-stages | jq -Rc 'split(" ") | group_by(match("^pg18|^ubsan|.*").string) | map(join(" "))')
+          echo "stages=$stages" >>"$GITHUB_OUTPUT"
 
   stage:
     needs: list
@@ -50,5 +53,5 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: ${{ matrix.stage }}
+          name: logs-${{ strategy.job-index }}
           path: build/long
