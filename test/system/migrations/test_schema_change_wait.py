@@ -750,6 +750,27 @@ def test_only_earlier_locks_and_stored_code_cost_an_examination(single_server_ba
     assert examinations_for(ALTER) == 1
 
 
+@pytest.mark.parametrize("first, status", [("SELECT", "I"), ("BEGIN", "T")])
+def test_attempts_use_no_function_or_operator_of_the_sessions_search_path(balancer, scene, raw, first, status):
+    scene.run("""CREATE SCHEMA own; GRANT USAGE ON SCHEMA own TO app; DO $$ DECLARE f record; BEGIN
+        FOR f IN SELECT p.oid, proname, oprname, oprleft::regtype, oprright::regtype
+                   FROM pg_proc p LEFT JOIN pg_operator ON oprcode = p.oid
+                  WHERE proname ~ '^((text|oid|name|int4)(eq|ne|lt|ge)|float8mul|current_setting|set_config|pg_backend_pid|date_part)$' LOOP
+          EXECUTE format($f$CREATE FUNCTION own.%I(%s) RETURNS %s LANGUAGE plpgsql AS 'BEGIN RAISE ''shadowed''; END'$f$,
+                         f.proname, pg_get_function_arguments(f.oid), pg_get_function_result(f.oid));
+          CONTINUE WHEN f.oprname IS NULL;
+          EXECUTE format('CREATE OPERATOR own.%s (LEFTARG = %s, RIGHTARG = %s, FUNCTION = own.%I)',
+                         f.oprname, f.oprleft, f.oprright, f.proname);
+        END LOOP; END $$""")
+    client = raw(balancer)
+    for sql in "SET search_path = own, public, pg_catalog", first:
+        client.rows(sql)
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+    assert outcome(client) == ("ALTER TABLE", status)
+
+
 def test_a_script_makes_attempts_only_for_tables_that_others_may_use(single_server_balancer, scene, raw):
     client = raw(single_server_balancer, user="postgres", log_statement="all")
     await_catalog(client, "items")
