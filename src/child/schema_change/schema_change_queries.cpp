@@ -47,12 +47,15 @@ constexpr std::string_view kHarmfulLock =
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
 
-// Whether the transaction has a lock that kHarmfulLock must examine.
+// Whether the transaction has a lock that kHarmfulLock must examine. It may leave out only locks that kHarmfulLock
+// accepts too.
 constexpr std::string_view kHasLocks =
     "EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() "
     "AND (locktype OPERATOR(pg_catalog.=) ANY ('{{virtualxid{}}}') OR mode OPERATOR(pg_catalog.=) 'AccessShareLock' "
     "AND relation OPERATOR(pg_catalog.<) '16384') IS NOT TRUE)";
 
+// This is no SET LOCAL, because Citus can pass that on to its workers. A timeout there would look like an error of the
+// statement's own.
 std::string set_timeout(const AttemptPlace &place) {
     return fmt::format("pg_catalog.set_config('lock_timeout', '{}', {})",
                        std::min<int64_t>(place.length.count(), INT_MAX), place.in_block);
@@ -105,8 +108,7 @@ AttemptQuery examination_query(const AttemptPlace &place, const AttemptSettings 
             fmt::format(kHarmfulLock, place.may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables));
     }
     AttemptQuery query{.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
-    // The rollback restores the settings. Citus can pass SET LOCAL on to its workers, whose timeout would look like an
-    // error of the statement's own.
+    // The rollback restores search_path and jit, but also ends the attempt's timeout.
     if (place.in_block) {
         query.statements.push_back(fmt::format("ROLLBACK TO {}", kSavepoint));
         query.statements.push_back("SELECT FROM " + set_timeout(place));

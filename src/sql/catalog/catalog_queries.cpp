@@ -297,6 +297,9 @@ SELECT kind, coalesce(object, ''), detail,
   FROM found
 )sql";
 
+// The catalogs whose objects call functions during DDL: pg_constraint, pg_class, pg_type and pg_cast.
+constexpr std::string_view kCodeUsers = "2606,1259,1247,2605";
+
 // `code` begins with the functions of event triggers, and with those that indexes, constraints, domains and casts call.
 // It follows the calls in their texts, and the triggers of the tables that they write. No such code may be able to
 // catch the attempt's timeout. An event trigger must also do nothing that a rollback leaves behind. Its nextval()
@@ -315,7 +318,7 @@ code(function, event_trigger, is_early) AS (
   UNION
   SELECT refobjid, '', false FROM pg_depend
    WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384
-     AND CASE WHEN classid IN ('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_cast'::regclass)
+     AND CASE WHEN classid IN ({users})
                 OR {several} AND classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)
               THEN (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = refobjid) END
   UNION
@@ -354,7 +357,7 @@ SELECT format('%s can run the function %s, which %s',
 constexpr std::string_view kHasStoredCode = R"sql(EXISTS (SELECT FROM pg_catalog.pg_event_trigger) OR EXISTS (
   SELECT FROM pg_catalog.pg_depend
    WHERE refclassid OPERATOR(pg_catalog.=) '1255' AND refobjid OPERATOR(pg_catalog.>=) '16384'
-     AND CASE WHEN classid OPERATOR(pg_catalog.=) ANY ('{{{}}}')
+     AND CASE WHEN classid OPERATOR(pg_catalog.=) ANY ('{{{}{}}}')
               THEN (SELECT prolang OPERATOR(pg_catalog.<>) ALL ('{{12,13}}') FROM pg_catalog.pg_proc
                      WHERE oid OPERATOR(pg_catalog.=) refobjid) END))sql";
 
@@ -373,12 +376,11 @@ std::string unrepeatable_code_query(std::string_view ddl, bool has_several_state
     }
     // Among several statements, an earlier one fires all its triggers before the lock, and may be SET CONSTRAINTS.
     return fmt::format(kUnrepeatableCode, fmt::arg("several", has_several_statements),
-                       fmt::arg("other_tags", other_tags));
+                       fmt::arg("other_tags", other_tags), fmt::arg("users", kCodeUsers));
 }
 
 std::string has_stored_code_condition(bool has_several_statements) {
-    // pg_constraint, pg_class, pg_type and pg_cast; and pg_trigger
-    return fmt::format(kHasStoredCode, has_several_statements ? "2606,1259,1247,2605,2620" : "2606,1259,1247,2605");
+    return fmt::format(kHasStoredCode, kCodeUsers, has_several_statements ? ",2620" : ""); // pg_trigger
 }
 
 std::string_view catalog_digest_query() {
