@@ -115,7 +115,10 @@ def test_the_only_member_keeps_its_clients_although_the_address_expires(make_lab
         assert [client.execute("SELECT 1").fetchone() for client in clients] == [(1,)] * 4
 
 
+@pytest.mark.long
+@pytest.mark.timed
 def test_the_leader_keeps_the_address_if_the_upgrade_is_taken_back_after_an_election(make_lab):
+    """Each of the two programs must lead within the address's lifetime of two seconds."""
     lab = make_lab()
     balancer, primary = lab.balancers[0], lab.servers[0].pid
     install_wrapper(balancer, f"kill -STOP {primary}")
