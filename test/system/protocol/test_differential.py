@@ -164,8 +164,9 @@ def test_the_steps_with_documented_differences_are_left_out(differential):
     # Session b takes the statement off the only server connection in use.
     elsewhere = (step(("parse", "p1", "SELECT nextval('a_sequence')")), _query("b", "DO $$ BEGIN END $$; DEALLOCATE ALL"))
     snapshot = (*elsewhere, *described, _query("a", "SET TRANSACTION READ WRITE"))
+    chain = ("BEGIN READ ONLY", "RELEASE never", "ROLLBACK AND CHAIN", "SHOW transaction_read_only", "DELETE FROM a_view")
     made = differential("session")
-    for steps, documented in (snapshot, 1), (prepared, 1), (portal, 3), (explain, 1):
+    for steps, documented in (snapshot, 1), (prepared, 1), (portal, 3), (explain, 1), (tuple(_query("a", sql) for sql in chain), 2):
 
         def is_left_out():
             made.left_out = 0
