@@ -41,6 +41,9 @@ bool is_host_value(std::string_view text) {
 }
 
 bool is_host_list_value(std::string_view text) {
+    if (has_control_character(text)) {
+        return false;
+    }
     while (!text.empty()) {
         if (!is_network_host(trimmed(take_until(text, ',')))) {
             return false;

@@ -239,6 +239,7 @@ def test_bad_requests_of_a_member_are_refused(member):
                            (server_request("sh -c id"), b"the action must be"),
                            (server_request("recover", "PGBALANCER_PRIMARY_HOST=db1;id"), b"PGBALANCER_PRIMARY_HOST must be"),
                            (server_request("admit", "PGBALANCER_MEMBER_HOSTS=all trust"), b"PGBALANCER_MEMBER_HOSTS must be"),
+                           (server_request("admit", "PGBALANCER_MEMBER_HOSTS=db1\r"), b"PGBALANCER_MEMBER_HOSTS must be"),
                            (server_request("stop", "PGBALANCER_NODE_NUMBER=0"), b"twice")]:
         answer = member.send(member_key(), data).stdout
         assert expected in answer and answer.endswith(frame(b"exit 1"))
