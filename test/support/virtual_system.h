@@ -129,7 +129,8 @@ extern "C" int connect(int fd, const sockaddr *address, socklen_t size) {
     close(ends[0]);
     sockaddr_un named{};
     memcpy(&named, address, std::min<size_t>(size, sizeof named));
-    virtual_system.connected.push_back({named.sun_path, pgbalancer::UniqueFd(ends[1])});
+    const size_t length = strnlen(named.sun_path, sizeof named.sun_path); // as in Linux, the NUL is optional
+    virtual_system.connected.push_back({std::string(named.sun_path, length), pgbalancer::UniqueFd(ends[1])});
     return 0;
 }
 
