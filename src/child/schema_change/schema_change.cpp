@@ -66,6 +66,11 @@ bool is_between_statements(const Session &session) {
                                                                : ~(kSentTraces | sent_kind(StatementKind::begin)));
 }
 
+bool is_in_block(const Session &session) {
+    return session.server()->transaction_status() == 'T' ||
+           session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
+}
+
 // Whether the text names only temporary relations that the session has created. No other session can lock these.
 bool changes_only_temporary(const Session &session, const Classification &what) {
     const PendingWork *pending = session.this_lease.pending.get();
@@ -125,8 +130,7 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
         return Step::wait;
     }
     // Since PostgreSQL 17, a transaction may use a value that it adds to its own new enum, but not under a savepoint.
-    const bool in_block = session.server()->transaction_status() == 'T' ||
-                          session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
+    const bool in_block = is_in_block(session);
     if (!is_between_statements(session) || (in_block && what.defines_enum)) {
         return Step::next;
     }
@@ -190,8 +194,11 @@ Step SchemaChange::on_statement(Session &session) {
     server_->set_cancel_again(0);
     session.await(Wait::schema_change);
     if (server_->quiet()) {
-        begin_attempt(session);
-    } else { // a deferred BEGIN or the client's Parse has been sent
+        begin_attempt(session, server_->transaction_status() == 'T');
+    } else if (is_in_block(session)) { // a deferred BEGIN or a Parse has been sent; if that fails, so does SAVEPOINT
+        server_->submit({.is_verbatim = true}, [](OwnAnswer &) {});
+        begin_attempt(session, true);
+    } else { // the client's Parse has been sent
         submit(Stage::syncing, {});
     }
     return Step::wait;
@@ -228,14 +235,13 @@ void SchemaChange::on_own_query(Session &session, const OwnAnswer &answer) {
         server_->give_up(); // the connection may still have the savepoint or the attempt's settings
         return;
     }
+    const bool follows_sync = stage_ == Stage::syncing || (stage_ == Stage::beginning && timed_out_ms_ == 0);
+    if (follows_sync && session.this_lease.traces.failed()) {
+        skip_statement(session); // the client has the error of its deferred BEGIN or its Parse
+        return;
+    }
     switch (stage_) {
-    case Stage::syncing:
-        if (session.this_lease.traces.failed()) { // the client has the error of its deferred BEGIN
-            skip_statement(session);
-        } else {
-            begin_attempt(session);
-        }
-        break;
+    case Stage::syncing: begin_attempt(session, server_->transaction_status() == 'T'); break;
     case Stage::beginning: on_attempt_begun(session, error ? "" : answer.text()); break;
     case Stage::examining: run_or_undo(session, !error && !answer.text().empty()); break;
     case Stage::ending: pass_answer(session); break;
@@ -273,8 +279,8 @@ void SchemaChange::ask(const Session &session, Stage next, const AttemptQuery &q
     submit(next, std::move(request));
 }
 
-void SchemaChange::begin_attempt(const Session &session) {
-    in_block_ = server_->transaction_status() == 'T';
+void SchemaChange::begin_attempt(const Session &session, bool in_block) {
+    in_block_ = in_block;
     ask(session, Stage::beginning, begin_attempt_query(place(session)));
 }
 
@@ -331,6 +337,22 @@ void SchemaChange::leave(Session &session) {
     }
 }
 
+// Most first attempts succeed, so their end need not wait for the statement's answer. If the statement times out or
+// fails its block, the answer to this query is ignored, and the right end follows.
+void SchemaChange::on_sent() {
+    has_sent_end_ = stage_ == Stage::running && timed_out_ms_ == 0 && extended_query_.empty();
+    if (has_sent_end_) {
+        const std::string sql = end_attempt_query(in_block_, AttemptEnd::keep, settings_);
+        server_->submit({.sql = sql, .is_verbatim = true},
+                        for_session(*server_, [](Session &session, OwnAnswer &answer) {
+                            SchemaChange *change = schema_change_on(*session.server());
+                            if (change != nullptr && std::exchange(change->has_sent_end_, false)) {
+                                change->on_own_query(session, answer);
+                            }
+                        }));
+    }
+}
+
 // -- The statement's replies.
 
 // Returns false if the caller must pass the message on. The client sees nothing of what query() has added.
@@ -372,11 +394,14 @@ bool SchemaChange::withholds(const ServerReport &report) {
 
 void SchemaChange::on_ready(Session &session) {
     timer_.disarm();
+    const char status = server_->transaction_status();
+    has_sent_end_ &= !has_timed_out_ && status != 'E';
     if (!has_timed_out_) {
-        const char status = server_->transaction_status();
         session.this_lease.own_query.hold(status);
-        send(Stage::ending,
-             end_attempt_query(in_block_, status == 'E' ? AttemptEnd::fail : AttemptEnd::keep, settings_));
+        stage_ = Stage::ending;
+        if (!has_sent_end_) {
+            send(stage_, end_attempt_query(in_block_, status == 'E' ? AttemptEnd::fail : AttemptEnd::keep, settings_));
+        }
         return;
     }
     holds_replies_ = false;

@@ -5,10 +5,12 @@
 // replies. schema_change_policy.h decides when it runs again.
 //
 // A statement steps back only if that is the same as sending it later. The text (../../sql/statement/strong_locks.h)
-// and the server decide that. An attempt takes these steps, each after the answer to the previous one:
+// and the server decide that. An attempt takes these steps:
 //   Sync, if a batch is open; begin_attempt_query(); examination_query(), if needed; the client's messages;
 //   end_attempt_query().
-// Most statements get their lock at once, so the first attempt must be cheap: its checks are prepared statements.
+// Most statements get their lock at once, so the first attempt must be cheap: its checks are prepared statements, and
+// its end is sent right behind the client's messages.
+//
 // Between attempts, the connection returns to the pool unless a transaction block or a pin keeps it.
 //
 // The worker owns the state, so other sessions need no memory for it. Nothing blocks.
@@ -42,6 +44,8 @@ class SchemaChange final : public ReplyHolder {
     // The Query to send. If further statements follow the repeatable ones, a statement between them ends the timeout.
     std::string_view query() const { return extended_query_.empty() ? request_ : extended_query_; }
 
+    void on_sent(); // the client's Query or Sync
+
     // -- While ServerConnection::holder is this object. Only the attempt's timeout is withheld.
     bool holds(size_t bytes) const override { return holds_replies_ && held_.size() + bytes <= kMaxHeldBytes; }
     bool hold(std::string_view message) override;
@@ -74,7 +78,7 @@ class SchemaChange final : public ReplyHolder {
     void on_lock_answer();
     AttemptPlace place(const Session &session) const;
     void ask(const Session &session, Stage next, const AttemptQuery &query);
-    void begin_attempt(const Session &session);
+    void begin_attempt(const Session &session, bool in_block);
     void on_attempt_begun(Session &session, std::string_view answer);
     void run_or_undo(Session &session, bool may_run);
     void run(Session &session);
@@ -113,6 +117,7 @@ class SchemaChange final : public ReplyHolder {
     bool in_block_ = false;
     bool holds_replies_ = false;
     bool has_timed_out_ = false;
+    bool has_sent_end_ = false; // by on_sent(), and its answer still counts
 };
 
 inline SchemaChange *schema_change_on(const ServerConnection &server) {

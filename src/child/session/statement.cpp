@@ -511,6 +511,9 @@ void await_barrier(Session &session) {
     if (session.this_lease.barrier) {
         session.this_lease.barrier = false;
         session.await(Wait::ready);
+        if (SchemaChange *change = schema_change_on(*session.server())) [[unlikely]] {
+            change->on_sent();
+        }
     }
 }
 
