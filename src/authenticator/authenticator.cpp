@@ -53,8 +53,9 @@ class AuthenticatorProcess final : private ControlLoop {
     }
 
   private:
+    // One fork for each turn of the loop, so that a long queue does not delay a shutdown.
     void on_requests(short) {
-        while (auto socket = take_descriptor(requests_.get())) {
+        if (auto socket = take_descriptor(requests_.get())) {
             if (const Result<pid_t> pid = context_.fork_check(socket->get())) {
                 checks_.emplace_back(loop_, context_, *pid, std::move(*socket));
             } else {
