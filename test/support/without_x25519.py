@@ -18,6 +18,8 @@ activate = 1
 def without_x25519(directory: Path) -> dict[str, str]:
     """Builds the provider in this directory. Returns the environment for a program that shall use it."""
     module, configuration = directory / "without_x25519.so", directory / "openssl.cnf"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", module, Path(__file__).with_suffix(".c"), "-lcrypto"], check=True, timeout=60)
+    # The provider frees nothing, so a sanitizer would report leaks if it were unloaded.
+    options = ["-shared", "-fPIC", "-Wl,-z,nodelete"]
+    subprocess.run(["cc", *options, "-o", module, Path(__file__).with_suffix(".c"), "-lcrypto"], check=True, timeout=60)
     configuration.write_text(CONFIGURATION.format(module=module))
     return {"OPENSSL_CONF": str(configuration)}

@@ -220,6 +220,9 @@ def test_max_client_conn_can_grow_far(make_either):
 def test_lines_go_to_the_file_and_to_standard_error(make_either):
     bouncer = make_either(logfile="own.log")
     assert serves(bouncer)
+    # A fast exit could kill the worker between its two writes of this line.
+    await_condition(lambda: "client close request" in bouncer.log_text())
+    await_line(bouncer.directory / "own.log", "client close request")
     bouncer.stop()
     lines = bouncer.log_text().splitlines()
     assert all(map(LINE.match, lines)) and not [line for line in lines if re.search("] (DEBUG|ERROR)", line)]
