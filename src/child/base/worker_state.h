@@ -209,6 +209,8 @@ class Worker {
     const WorkerContext &context() const { return context_; }
     ControlChannel &control() { return control_; } // to the supervisor
     void read_clocks();
+    // Call it before the loop waits. Otherwise turn_ms() would return the time at which the wait began.
+    void forget_turn_time() { turn_ms_ = 0; }
     void request_sample() {
         if (wants_sample_) {
             wake_sampler();

@@ -119,6 +119,7 @@ bool WorkerProcess::turn() {
     if (exiting()) {
         return false;
     }
+    forget_turn_time();
     if (!loop().turn()) {
         log_at(LogLevel::fatal, "the event loop failed");
         finish(kExitRestart);

@@ -297,7 +297,7 @@ SELECT kind, coalesce(object, ''), detail,
   FROM found
 )sql";
 
-// The catalogs whose objects call functions during DDL: pg_constraint, pg_class, pg_type and pg_cast.
+// The OIDs of pg_constraint, pg_class, pg_type and pg_cast. The objects in these catalogs call functions during DDL.
 constexpr std::string_view kCodeUsers = "2606,1259,1247,2605";
 
 // `code` begins with the functions of event triggers, and with those that indexes, constraints, domains and casts call.
