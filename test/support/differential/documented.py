@@ -85,7 +85,7 @@ def _has_early_snapshot(own: dict[int, Step], replies: list[list]) -> bool:
     return any(_prepared_again(steps[: n + 1]) for n in range(first, len(steps) - 1))
 
 
-def _is_chained_to_failed_reader(own: dict[int, Step], replies: list[list]) -> bool:
+def is_chained_to_failed_reader(own: dict[int, Step], replies: list[list]) -> bool:
     """Whether the last step's transaction follows a failed READ ONLY block by AND CHAIN. PostgreSQL then forgets READ ONLY."""
     numbers, steps = list(own), list(own.values())
     first = max((n + 1 for n, number in enumerate(numbers[:-1]) if replies[number][-1].payload == b"I"), default=0)
@@ -127,7 +127,7 @@ def is_documented(steps: tuple, found: Difference, got: Outcome, expected: Outco
     if found.kind[0] == "55000" and Event("switchover") in steps[:place] and _has_run_unread_code(own, got.replies):
         return any(m.kind == b"E" and "is not yet defined in this session" in m.fields["M"] for m in got.replies[place])
     if found.kind[0] == "25006" or found.kind == ("D", "D") and "SHOW transaction_read_only" in _texts_of_last(list(own.values())):
-        return _is_chained_to_failed_reader(own, expected.replies)
+        return is_chained_to_failed_reader(own, expected.replies)
     if found.kind == ("25001", "C"):  # SET TRANSACTION comes too late
         return _has_early_snapshot(own, got.replies)
     earlier = [message for n, step in own.items() if n < place and _uses_portal(step) for message in got.replies[n]]

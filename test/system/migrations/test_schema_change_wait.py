@@ -235,6 +235,28 @@ def test_an_error_releases_the_transactions_earlier_locks(balancer, scene, raw):
     assert scene.run("SELECT mode FROM pg_locks WHERE relation = 'migrations'::regclass") == []
 
 
+@pytest.mark.parametrize("first", [[BEGIN], [BEGIN, query("SELECT")], []], ids=["deferred BEGIN", "in a block", "alone"])
+def test_a_schema_change_whose_parse_fails_gives_one_error(same, balancer, first):
+    refused = say(frontend.parse("", ALTER, [0xFFFFFFF]), frontend.bind(values=[b"1"]), frontend.execute(), SYNC)
+    invalid = say(frontend.parse("", ALTER.encode() + b" DEFAULT '\xff'"), frontend.bind(), frontend.execute(), SYNC)
+    for step in refused, invalid:
+        assert kinds(same(balancer, *first, step, *AFTERWARDS, setup=SETUP)[len(first)]).endswith("EZ")
+
+
+@pytest.mark.parametrize("request_", [frontend.query(ALTER), frontend.extended(ALTER) + SYNC], ids=["Query", "batch"])
+def test_a_schema_change_is_not_run_if_the_server_refuses_its_deferred_begin(make_bouncer, pair, request_):
+    """The database's server is in recovery."""
+    entry = f"standby = host=127.0.0.1 port={pair.standbys[0].port} dbname=postgres"
+    environment = {"PGBALANCER_CONF_SCHEMA_CHANGE_WAIT": "100", "PGBALANCER_CONF_LAZY_BEGIN": "on"}
+    bouncer = make_bouncer(entry, pool_mode="transaction", environment=environment)
+    with connected(bouncer, "standby") as client:
+        client.rows("BEGIN ISOLATION LEVEL SERIALIZABLE")
+        client.send(request_)
+        assert [message.sqlstate for message in client.receive_ready() if message.kind == b"E"] == ["0A000"]
+        client.rows("ROLLBACK")
+        assert client.value("SHOW lock_timeout") == "0"
+
+
 def test_copy_freeze_follows_truncate(same, balancer):
     copy = say(frontend.query("COPY items FROM STDIN (FREEZE)"), frontend.copy_data(b"5\n"), frontend.copy_done())
     replies = same(balancer, BEGIN, query("TRUNCATE items"), copy, query("COMMIT"), setup=SETUP)
@@ -733,6 +755,18 @@ def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_se
 
     parsed, run = checks_after(1)
     assert checks_after(5) == ((0, 0) if kind else (parsed, run + 10))
+
+
+@pytest.mark.parametrize("is_batch", [False, True], ids=["Query", "batch"])
+def test_a_first_attempt_is_ended_without_waiting_for_the_statements_answer(make_balancer, proxy, scene, raw, is_batch):
+    client = raw(make_balancer(backends=proxy.backends), user="postgres", log_statement="all")
+    client.rows("BEGIN")
+    proxy.hold(frontend.execute("change") if is_batch else frontend.query(ALTER))
+    client.send(frontend.extended(ALTER, portal="change") + SYNC if is_batch else frontend.query(ALTER))
+    await_condition(lambda: scene.logged("RELEASE _pgb_schema_change"), what="the server has run the end of the attempt")
+    assert proxy.is_holding()
+    proxy.release()
+    assert outcome(client) == ("ALTER TABLE", "T")
 
 
 def test_only_earlier_locks_and_stored_code_cost_an_examination(single_server_balancer, scene, raw):

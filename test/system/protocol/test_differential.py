@@ -12,7 +12,7 @@ import pytest
 from support.backend import Message
 from support.balancer import PgBalancer
 from support.differential.differences import is_equivalent
-from support.differential.documented import has_only_more, is_of_finished_portal
+from support.differential.documented import has_only_more, is_chained_to_failed_reader, is_of_finished_portal
 from support.differential.fuzzing import Differential
 from support.differential.steps import Conversation, Event, Part, Step
 from support.moving_cluster import ADMIN, MovingCluster, data_directories, installed
@@ -113,6 +113,21 @@ def test_only_the_named_locks_of_one_transaction_are_excused():
     assert not has_only_more([["a", "x"]], [], {"x"})
     assert not has_only_more([["x"]], [["a"]], {"x"})
     assert not has_only_more([["a", "x"], ["b", "x"]], [["a"], ["b"]], {"x"})
+
+
+@pytest.mark.parametrize(
+    "script, statuses, is_excused",
+    [
+        ("BEGIN READ ONLY; RELEASE never; ROLLBACK AND CHAIN; DELETE", "TETT", True),
+        ("BEGIN; RELEASE never; ROLLBACK AND CHAIN; DELETE", "TETT", False),
+        ("BEGIN READ ONLY; SELECT; ROLLBACK AND CHAIN; DELETE", "TTTT", False),
+        ("BEGIN READ ONLY; RELEASE never; ROLLBACK; BEGIN; DELETE", "TEITT", False),
+        ("BEGIN READ ONLY; RELEASE never; ROLLBACK AND CHAIN; COMMIT; DELETE", "TETII", False),
+    ],
+)
+def test_only_a_chain_from_a_failed_read_only_block_may_refuse_a_write(script, statuses, is_excused):
+    steps = {number: _query("a", sql) for number, sql in enumerate(script.split("; "))}
+    assert is_chained_to_failed_reader(steps, [[Message(b"Z", status.encode())] for status in statuses]) == is_excused
 
 
 def test_only_a_finished_read_may_lose_its_portal():
