@@ -148,8 +148,9 @@ check-postgres: $(PROGRAMS) $(BUILD)/test/postgres/unparsed_statements
 # A sanitizer's reports go to files, because the supervisor would only see that a worker has died. UBSan runs together with ASan:
 # alone, it reads its options too late, after the process title has overwritten the environment.
 # A process of another account cannot write its report. It still aborts, and its test fails for the crash.
-# ASan warns of any use of swapcontext(), which the simulation of clusters needs. A file with only that warning is no report.
-swapcontext_warning := 'WARNING: ASan .* support makecontext'
+# A file that is empty, or has only the following lines, is no report. ASan warns of any use of swapcontext(), which the simulation
+# of clusters needs. The leak check loses its thread if the process is killed while it exits.
+harmless_lines := -e 'WARNING: ASan .* support makecontext' -e '==Unable to get registers from thread'
 asan: SANITIZER := address
 ubsan: SANITIZER := address,undefined
 sanitized = BUILD=build/$@ SANITIZE=$(SANITIZER) CXXFLAGS="-O1 -g1"
@@ -160,7 +161,7 @@ asan ubsan:
 	@ASAN_OPTIONS=log_path=$(CURDIR)/build/$@/report:abort_on_error=1:quarantine_size_mb=8 UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1 \
 	PGBALANCER_TEST_PATIENCE=$${PGBALANCER_TEST_PATIENCE:-4} \
 	$(MAKE) $(sanitized) $(SANITIZED_TESTS); status=$$?; \
-	grep -sl $(swapcontext_warning) build/$@/report.* | xargs -r grep -Lv $(swapcontext_warning) | xargs -r rm; \
+	grep -sLv $(harmless_lines) build/$@/report.* | xargs -r rm; \
 	if ls build/$@/report.* >/dev/null 2>&1; then tail -vn+1 build/$@/report.*; exit 1; fi; exit $$status
 
 # Optimized code tries twice as many inputs, but takes three times as long to build as with -O0.
@@ -264,8 +265,8 @@ stage-extensions:
 	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
 $(short_areas:%=stage-long-%):
 	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
-# One of these tests runs up to five pgbalancers and five servers. With more at once, their health checks time out.
-stage-long-watchdog: PYTEST_JOBS = $(shell nproc)
+# A watchdog test runs up to five pgbalancers and five servers. With more tests at once, their health checks and elections time out.
+stage-long-watchdog stage-ubsan-watchdog: PYTEST_JOBS = $(shell nproc)
 stage-long-machines:
 	+@$(MAKE) check-machines
 stage-deb stage-image:
@@ -275,4 +276,4 @@ stage-fuzz:
 stage-ubsan:
 	+@$(MAKE) ubsan SANITIZED_TESTS=check-unit
 $(short_areas:%=stage-ubsan-%):
-	+@$(MAKE) ubsan AREA=$(@:stage-ubsan-%=%)
+	+@$(MAKE) ubsan AREA=$(@:stage-ubsan-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
