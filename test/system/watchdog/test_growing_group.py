@@ -1,5 +1,6 @@
 """A group whose members and nodes are only overrides, as in a site: it grows, replaces a member and shrinks while it runs."""
 
+import re
 import shutil
 import signal
 
@@ -54,8 +55,11 @@ class GrowingGroup(Peers):
 
     def admit(self, number: int, by: int, witness: bool = False) -> PgBalancer:
         member = self.new_member(number)
-        self.control(by, "set", *(f"{name}={value}" for name, value in self.lines(number, witness).items()))
-        shutil.copy(self.balancers[by].directory / OVERRIDES, member.directory)
+        lines, overrides = self.lines(number, witness), self.balancers[by].directory / OVERRIDES
+        self.control(by, "set", *(f"{name}={value}" for name, value in lines.items()))
+        port = rf"wd_port{number} = '?{lines[f'wd_port{number}']}\b"
+        self.wait_for(lambda: re.search(port, overrides.read_text()), 20, "the change has arrived")  # `set` waits for no witness
+        shutil.copy(overrides, member.directory)
         (member.directory / "watchdog.joined").touch()
         return member
 
