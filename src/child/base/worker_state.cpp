@@ -40,7 +40,7 @@ Worker::Worker(WorkerContext context)
 }
 
 void Worker::read_clocks() {
-    turn_ms_ = 0;
+    forget_turn_time();
     // Both coarse clocks advance at the same tick of the kernel, and most turns fall between two ticks.
     if (const auto now = coarse_monotonic_now(); std::exchange(clocks_read_at_, now) != now) {
         now_ms_ = std::chrono::duration_cast<std::chrono::milliseconds>(now).count();
