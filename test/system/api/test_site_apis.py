@@ -4,6 +4,7 @@ import pytest
 
 from support.bctl import Bctl
 from support.credentials import SECRET, bearer, token
+from support.moving_cluster import RECEIVER_RESTART_SECONDS
 from support.openapi import CheckedClient, Description
 from support.ports import free_port
 from support.postgres import HOST
@@ -70,7 +71,13 @@ def test_bctl_shows_the_site_and_asks_before_a_takeover(sites, tmp_path):
     bctl = Bctl(tmp_path, "-f", sites.b.balancer.conf_path)
     rest = CheckedClient(sites.b.balancer.rest_port, Description(sites.b.rest))
     await_condition(lambda: bctl("site").record["other_site.state"] == "answers")
-    shown = await_condition(lambda: (site := rest.get("/api/v1/site").json)["nodes"][1]["lag_bytes"] == 0 and site)
+
+    def streaming_site():
+        """A node's WAL receiver restarts when pgbalancer gives it a slot."""
+        site = rest.get("/api/v1/site").json
+        return all(node["streams_from"] for node in site["nodes"]) and site["nodes"][1]["lag_bytes"] == 0 and site
+
+    shown = await_condition(streaming_site, RECEIVER_RESTART_SECONDS)
     assert (shown["role"], shown["leader"]) == ("standby_cluster", 0)
     assert [node["streams_from"] for node in shown["nodes"]] == [shown["other_site"]["primary"], f"{HOST}:{sites.b.nodes[0].port}"]
     assert rest.post("/api/v1/site/follow", {"servers": sites.a.address}).status == 403

@@ -5,6 +5,7 @@ import itertools
 import os
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -156,8 +157,8 @@ def test_a_cancel_request_reaches_its_session(peers, trio, limit):
 
 
 def test_unknown_cancel_keys_disturb_no_member(peers):
-    for _ in range(200):
-        cancel(peers.balancers[0], (4711, b"none"))
+    with ThreadPoolExecutor(20) as threads:  # each request waits a moment, because its session might be moving between workers
+        list(threads.map(lambda _: cancel(peers.balancers[0], (4711, b"none")), range(200)))
     assert peers.balancers[1].query("SELECT 1", dbname="postgres") == [(1,)]
 
 
