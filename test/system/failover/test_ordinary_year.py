@@ -28,7 +28,7 @@ SITES = {
 }
 
 
-@pytest.fixture(params=SITES)
+@pytest.fixture(params=[name if name == "managed_three" else pytest.param(name, marks=pytest.mark.long) for name in SITES])
 def site(request, session_directory, installation):
     with contextlib.ExitStack() as cleanup:
         made = Site(session_directory, installation, cleanup=cleanup, **SITES[request.param])
