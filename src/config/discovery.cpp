@@ -58,7 +58,7 @@ Status check_url(std::string_view url) {
     if (rest.find('@') != std::string_view::npos) {
         return Error{"a URL must not contain a login: use backend_discovery_user and backend_discovery_password"};
     }
-    if (std::ranges::any_of(rest, [](char c) { return c <= ' ' || c == 0x7f || c == '?' || c == '#'; })) {
+    if (std::ranges::any_of(rest, [](unsigned char c) { return c <= ' ' || c >= 0x7f || c == '?' || c == '#'; })) {
         return make_error("\"{}\" must contain only a host name, a port and a path", url);
     }
     return Ok{};

@@ -86,7 +86,7 @@ class Places {
     static bool is_unanswered(const TakerShm &claim, int64_t now_ms);
 
     // After news, call refresh(). Then offer the idle connections to the claims, and let own claimants try again.
-    bool has_news() const { return changes_seen_ != changes_.load(std::memory_order_relaxed); }
+    bool has_news() const { return changes_seen_ != changes_.load(); }
     void note_news() { changes_seen_ = UINT64_MAX; }
     void refresh();
     void tick(int64_t now_ms);

@@ -53,7 +53,8 @@ Result<ProxyHeader> read_line(std::string_view line, size_t size) {
 
 Result<ProxyHeader> read_text(std::string_view bytes) {
     const std::string_view seen = bytes.substr(0, kMaxTextBytes);
-    const auto end = static_cast<size_t>(std::ranges::find_if(seen, [](char c) { return c < ' '; }) - seen.begin());
+    const auto ends_text = [](unsigned char c) { return c < ' ' || c >= 0x80; };
+    const auto end = static_cast<size_t>(std::ranges::find_if(seen, ends_text) - seen.begin());
     if (end + 2 > kMaxTextBytes) {
         return invalid("line is too long");
     }

@@ -277,6 +277,7 @@ void TableChanges::end_commit(Session &session, ServerConnection &server, int64_
 
 void TableChanges::end(Session &session, ServerConnection &server) {
     if (std::exchange(any_, false)) {
+        std::atomic_thread_fence(std::memory_order_release); // whoever sees the lower count sees the write's time too
         drop(session.worker.counters().changing);
         memory_of(server).changed_tables.clear();
         if (std::exchange(of_catalog_, false)) {

@@ -79,14 +79,14 @@ struct PeerVotesShm {
     std::atomic<bool> abstains{false};     // the peer does not list the primary, and another peer sees it
     std::atomic<int64_t> heard_us{0};      // when the peer last reported; 0 = its votes do not count now
 
-    bool counts() const { return heard_us.load(std::memory_order_relaxed) != 0; }
+    bool counts() const { return heard_us.load(std::memory_order_acquire) != 0; }
     bool lists(NodeNumber node) const { return has(known, node); }
     bool reaches(NodeNumber node) const { return counts() && lists(node) && !has(lost, node); }
 
   private:
     static bool has(const std::array<std::atomic<uint64_t>, 2> &nodes, NodeNumber node) {
         const auto word = static_cast<size_t>(node) / 64;
-        return word < nodes.size() && (nodes[word].load(std::memory_order_relaxed) >> (to_integer(node) % 64) & 1) != 0;
+        return word < nodes.size() && (nodes[word].load(std::memory_order_acquire) >> (to_integer(node) % 64) & 1) != 0;
     }
 };
 

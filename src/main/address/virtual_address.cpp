@@ -103,8 +103,8 @@ void HeldAddress::update(bool wanted) {
     const int64_t now_us = monotonic_now_us();
     switch (decide_address({.now_us = now_us,
                             .serving = wanted,
-                            .leads_until_us = watchdog_.leads_until_us.load(std::memory_order_acquire),
-                            .free_from_us = watchdog_.address_free_us.load(std::memory_order_acquire),
+                            .leads_until_us = watchdog_.leads_until_us,
+                            .free_from_us = watchdog_.address_free_us,
                             .here = here_,
                             .tried_us = tried_us_,
                             .failed = failed_,
@@ -121,7 +121,7 @@ void HeldAddress::update(bool wanted) {
         break;
     }
     // Check the mandate again: this process may have been paused, and then set the address after the mandate ended.
-    if (here_ && monotonic_now_us() >= watchdog_.leads_until_us.load(std::memory_order_acquire)) {
+    if (here_ && monotonic_now_us() >= watchdog_.leads_until_us) {
         drop("this pgbalancer is no longer the leader");
     }
 }
