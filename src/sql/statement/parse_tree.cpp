@@ -5,6 +5,7 @@
 #include "sql/statement/tree_decoder.h"
 
 #include <algorithm>
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -57,7 +58,8 @@ void read_parse_tree(const std::string &sql, const std::function<void(ParsedStat
     waiting_reader = &reader;
     const PgQueryProtobufParseResult result = pg_query_parse_protobuf(sql.c_str());
     if (waiting_reader != nullptr && result.error == nullptr) {
-        std::pmr::monotonic_buffer_resource memory;
+        std::array<std::byte, 16384> first_block; // holds most trees
+        std::pmr::monotonic_buffer_resource memory(first_block.data(), first_block.size());
         const std::string_view bytes(result.parse_tree.data, result.parse_tree.len);
         if (const ProtobufCMessage *tree = decode_tree(pg_query__parse_result__descriptor, bytes, memory)) {
             pass_to_reader(*reinterpret_cast<const PgQuery__ParseResult *>(tree));
