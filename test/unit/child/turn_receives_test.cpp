@@ -9,11 +9,20 @@
 
 using namespace pgbalancer;
 
+// Many containers refuse io_uring, and reads are not batched there.
+std::shared_ptr<SocketRing> ring_or_skip() {
+    auto ring = make_ring();
+    if (ring == nullptr) {
+        skip();
+    }
+    return ring;
+}
+
 TEST(each_endpoint_gets_its_own_bytes) {
     constexpr size_t kPeers = 100;
     BatchedSends sends;
     BatchedReceives turn;
-    turn.use(make_ring());
+    turn.use(ring_or_skip());
     std::deque<Peer> peers(kPeers);
     size_t wrong = 0;
     for (unsigned round = 0; round < 3; round++) {
@@ -33,7 +42,7 @@ TEST(each_endpoint_gets_its_own_bytes) {
 TEST(silence_an_end_and_an_error_are_told_apart) {
     BatchedSends sends;
     BatchedReceives turn;
-    turn.use(make_ring());
+    turn.use(ring_or_skip());
     Peer silent;
     Peer gone;
     Peer reset;
@@ -56,7 +65,7 @@ TEST(silence_an_end_and_an_error_are_told_apart) {
 TEST(a_single_endpoint_reads_without_the_ring) {
     BatchedSends sends;
     BatchedReceives turn;
-    turn.use(make_ring());
+    turn.use(ring_or_skip());
     Peer peer;
     peer.join_turn(sends);
     peer.say("word");
@@ -68,7 +77,7 @@ TEST(a_single_endpoint_reads_without_the_ring) {
 TEST(a_forgotten_endpoint_is_not_called) {
     BatchedSends sends;
     BatchedReceives turn;
-    turn.use(make_ring());
+    turn.use(ring_or_skip());
     Peer peers[4];
     for (Peer &peer : peers) {
         peer.join_turn(sends);
