@@ -22,7 +22,7 @@ from proxies import PgBalancer, PgBouncer, Proxy  # noqa: E402
 from stage import stage  # noqa: E402
 from throughput import Cell, pgbench_argv, run_pgbench  # noqa: E402
 
-SECONDS = 10
+SECONDS = 5
 READERS = Cell("extended", 16)
 # An ORM's bulk update. Each has another alias, so pgbalancer has not seen it before. It changes no row, and costs the server little.
 _BRANCHES = " ".join(f"WHEN aid = {row} THEN 'the new text of row {row}'" for row in range(5000))

@@ -21,6 +21,29 @@ from figures import (
 _TITLES = {"pgpool": "pgpool-II", "haproxy": "HAProxy"}
 _RATIOS = ["Throughput", "Pooler CPU", "Server CPU"]
 _SERVER_CPU = "Server CPU µs per transaction"
+# The cells app-… that the document shows.
+_APPLICATIONS = {
+    "copy-out": "COPY of 1 MB",
+    "dynamic": "A function with dynamic SQL",
+    "function": "A function that updates a row",
+    "trigger": "UPDATE with a trigger",
+    "state-audit": "An audit trigger with dynamic SQL",
+    "serial": "INSERT with a serial column",
+    "state-tenants": "INSERT with a serial column, in 400 schemas",
+    "shapes-short": "10,000 different short SELECTs",
+    "shapes-orm": "10,000 different SELECTs of 2 kB",
+    "shapes-orm-rare": "10,000 different SELECTs of 2 kB, unknown at first",
+    "postgrest": "PostgREST's transaction",
+    "state-discard": "DISCARD ALL and a read",
+    "state-npgsql": "Npgsql's reset and a read",
+    "state-asyncpg": "asyncpg's reset and a read",
+    "state-set": "SET and a read",
+    "state-set-config": "`set_config` and a read",
+    "state-connect": "A new connection, a custom setting and a read",
+    "search-paths": "50 search paths on 8 connections",
+    "temporary-table": "A temporary table in each transaction",
+    "full-pool": "An UPDATE and four SELECTs, with a standby",
+}
 
 
 def _title(proxy: str) -> str:
@@ -383,7 +406,7 @@ def _sent(routes: list[list]) -> str:
 
 
 def _workload(cell: str) -> str:
-    """What a user would call a cell of pgbench's reads. Other cells keep their names."""
+    """What a user would call a cell. Cells that the document does not show keep their names."""
     protocols = {"simple": "Plain queries", "extended": "Queries with parameters", "prepared": "Prepared statements"}
     match cell.split("-", 2):
         case ["connect", transport]:
@@ -393,7 +416,7 @@ def _workload(cell: str) -> str:
         case [protocol, clients, *variant] if protocol in protocols:
             detail = "".join({"busy": ", busy machine", "on-8": ", pool of 8"}.get(name, f", {name}") for name in variant)
             return f"{protocols[protocol]}, {clients} client{'' if clients == '1' else 's'}{detail}"
-    return cell
+    return _APPLICATIONS.get(cell.removeprefix("app-"), cell)
 
 
 def _against_pgbouncer(part: dict | None, proxy: str) -> list[list[str]]:
@@ -402,7 +425,7 @@ def _against_pgbouncer(part: dict | None, proxy: str) -> list[list[str]]:
     for cell in sorted({sample["cell"] for sample in part["samples"]} if part else []):
         tps, *cpu = (samples.ratio(cell, proxy, "pgbouncer", name) for name in ("tps", "cpu_us", "server_cpu_us"))
         if tps and all(cpu):
-            rows.append([_workload(cell), _spread(tps, 1), *(f"{ratio.median:.1f}" for ratio in cpu)])
+            rows.append([_workload(cell), _spread(tps, 2), *(f"{ratio.median:.2f}" for ratio in cpu)])
     return rows
 
 
@@ -430,13 +453,10 @@ def summary(run: dict) -> str:
     rows = _against_pgbouncer(run, "pgbalancer") + _against_pgbouncer(run.get("connections"), "2 workers")
     compared = _workload("simple-16")
     rows += [[f"pgpool-II: {name}", *figures] for name, *figures in _against_pgbouncer(run, "pgpool") if name == compared]
-    ratios = _table(["Reads of one row", *_RATIOS], rows)
-    return "\n".join([_origin(run), ratios, _table(["Figure", "Median"], _single_figures(run))])
-
-
-def charted(run: dict) -> str:
-    """The tables that the chart of a run shows."""
-    return summary(run) + "\n" + _table(["Applications", *_RATIOS], _against_pgbouncer(run.get("applications"), "pgbalancer"))
+    measured = {row[0]: row for row in _against_pgbouncer(run.get("applications"), "pgbalancer")}
+    applications = [measured[name] for name in _APPLICATIONS.values() if name in measured]
+    ratios = [_table(["Reads of one row", *_RATIOS], rows), _table(["Applications at a full pool", *_RATIOS], applications)]
+    return "\n".join([_origin(run), *ratios, _table(["Figure", "Median"], _single_figures(run))])
 
 
 def sections(run: dict) -> list[str]:

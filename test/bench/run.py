@@ -348,7 +348,7 @@ def main() -> None:
     if chosen.json:
         chosen.json.write_text(json.dumps(record, indent=1) + "\n")
     print("\n".join(report.sections(record)))
-    if picture := chart.draw(report.charted(record)):
+    if picture := chart.draw(report.summary(record)):
         BUILD.mkdir(parents=True, exist_ok=True)
         (BUILD / CHART).write_text(picture)
         say(f"the chart is in {BUILD / CHART}")

@@ -230,6 +230,7 @@ POSTGREST = Workload(
         "COMMIT",
     ),
     protocol="prepared",
+    clients=16,  # one for each connection: pgbench blocks all its clients while it prepares, and pgbouncer needs a connection for that
     variables=dict(path="public", name="statement_timeout", value="8s", role="app", method="GET", url="/items", none="{}"),
 )
 VOUCHED = replace(DYNAMIC, name="dynamic-vouched", settings={"stateless_function_list": "bump_in"})
