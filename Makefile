@@ -55,8 +55,8 @@ ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.
 first_program = $(firstword $(foreach name,$(1),$(shell command -v $(name))))
-CLANGXX := $(or $(CLANGXX),$(call first_program,clang++-14 clang++))
-CLANG_TIDY := $(or $(CLANG_TIDY),$(call first_program,clang-tidy-14 clang-tidy))
+CLANGXX := $(or $(CLANGXX),$(call first_program,clang++-22))
+CLANG_TIDY := $(or $(CLANG_TIDY),$(call first_program,clang-tidy-22 clang-tidy))
 CMOCKA_LIBS := $(or $(CMOCKA_LIBS),$(shell pkg-config --libs cmocka 2>/dev/null))
 endif
 

@@ -20,20 +20,18 @@ AC_DEFINE_UNQUOTED([PGBALANCER_CONFIGURATION_DIRECTORY], ["$configuration_direct
 dnl The compiler. The caller's CXXFLAGS replace these. -g1 is enough for backtraces and profiles; -g takes much longer to compile.
 : ${CXXFLAGS="-O2 -g1"}
 AC_LANG([C++])
+: ${CXX=`"$srcdir/scripts/find-compiler"`}
 AC_PROG_CXX
-AC_MSG_CHECKING([for C++20])
+AC_MSG_CHECKING([for C++23 with the library of GCC 16])
 saved_CXXFLAGS=$CXXFLAGS
-CXXFLAGS="$CXXFLAGS -std=c++20"
+CXXFLAGS="$CXXFLAGS -std=c++23"
 AC_COMPILE_IFELSE([AC_LANG_SOURCE([[
-    #include <charconv>
-    #include <concepts>
-    #include <span>
-    struct Designated { int one; int two; };
-    template <auto Member> constexpr auto get(Designated d) { return d.*Member; }
-    static_assert(get<&Designated::two>({.one = 1, .two = 2}) == 2);
+    #include <version>
+    static_assert(_GLIBCXX_RELEASE >= 16);
   ]])], [AC_MSG_RESULT([yes])], [AC_MSG_RESULT([no])
-  AC_MSG_ERROR([$CXX does not compile C++20; g++ 11, clang 14 or newer is needed])])
+  AC_MSG_ERROR([$CXX is too old: g++ 16 or newer is needed, or clang 22 with its library; `make deps' gets it on Debian 12 and 13])])
 CXXFLAGS=$saved_CXXFLAGS
+GCC_DIRECTORY=`$CXX -print-libgcc-file-name | sed 's,/[[^/]]*$,,'`
 
 AC_PATH_PROG([PKG_CONFIG], [pkg-config])
 AS_IF([test -z "$PKG_CONFIG"], [AC_MSG_ERROR([pkg-config is missing: make deps])])
@@ -154,8 +152,8 @@ AS_IF([test -n "$problems"], [AC_MSG_ERROR([libraries are needed:$problems
 
 dnl What only tests need may be missing; the targets that need it say so.
 FIND_MODULE([CMOCKA], [cmocka])
-AC_CHECK_PROGS([CLANGXX], [clang++-14 clang++])
-AC_CHECK_PROGS([CLANG_TIDY], [clang-tidy-14 clang-tidy])
+AC_CHECK_PROGS([CLANGXX], [clang++-22])
+AC_CHECK_PROGS([CLANG_TIDY], [clang-tidy-22 clang-tidy])
 
 AC_ARG_WITH([systemdsystemunitdir],
   [AS_HELP_STRING([--with-systemdsystemunitdir=DIR], [where units go (PREFIX/lib/systemd/system)])],
@@ -170,6 +168,7 @@ AS_IF([test "$enable_optimizations" = yes], [
   OPTIMIZATIONS=1])
 
 AC_SUBST([systemdsystemunitdir])
+AC_SUBST([GCC_DIRECTORY])
 AC_SUBST([OPTIMIZATIONS])
 AC_SUBST([SERVICE_TYPE])
 AC_SUBST([WATCHDOG])

@@ -26,17 +26,21 @@ FUZZERS := $(patsubst test/fuzz/%.cpp,$(BUILD)/test/fuzz/%,$(call present,test/f
 SANITIZE ?=
 sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=all -fno-omit-frame-pointer)
 assertions := $(if $(SANITIZE)$(is_world),-DPGBALANCER_ASSERTIONS)
-# Warnings differ between compiler releases, so they are errors only with the compilers of Debian 12.
-strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
+# Warnings differ between compiler releases, so they are errors only with g++ 16 and clang 22.
+strict := $(if $(filter 16 16.% 22.%,$(shell $(CXX) -dumpversion)),-Werror)
 # With a sanitizer, g++ wrongly warns of uninitialized variables. The plain build shows the real warnings.
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
+# clang and clang-tidy use the C++ library of the g++ that configure has chosen.
+clang_flags := --gcc-install-dir=$(GCC_DIRECTORY)
 # Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
-inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
+compiler_flags := $(if $(findstring clang,$(CXX)),$(clang_flags),--param large-unit-insns=1000000)
 grammar_directory := $(call directory_of_grammar,$(grammar))
-source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(grammar_directory:%=-isystem %/include) $(PACKAGE_CPPFLAGS)
-compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags) $(assertions)
+source_flags = -std=c++23 -Isrc/include -Isrc -Ibuild $(grammar_directory:%=-isystem %/include) $(PACKAGE_CPPFLAGS)
+compile_flags = $(source_flags) $(compiler_flags) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags) $(assertions)
 compile = $(huge_pages) $(CXX) $(compile_flags)
-link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(grammar_directory:%=-L%) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
+# The libstdc++ of Debian 12 and 13 is too old, so the programs contain the compiler's. Shared libraries keep using the system's.
+own_libstdcxx := -static-libstdc++ -Wl,--exclude-libs,libstdc++.a
+link = $(CXX) $(compiler_flags) $(CXXFLAGS) $(sanitize_flags) $(grammar_directory:%=-L%) $(LDFLAGS) $(own_libstdcxx) -Wl,-z,relro,-z,now -Wl,--as-needed
 PACKAGE_LIBS += $(if $(grammar_directory),-lprotobuf-c)
 dependency_flags = -MMD -MP
 

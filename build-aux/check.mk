@@ -25,13 +25,13 @@ check-layers:
 	scripts/check-links
 
 lint-changed:
-	@$(huge_pages) scripts/lint-changed "$(CLANG_TIDY)" $(source_flags)
+	@$(huge_pages) scripts/lint-changed "$(CLANG_TIDY)" $(clang_flags) $(source_flags)
 # tidy and check-syntax read each top folder as one unit. After a change in src, they read all of them again.
 checked_units := $(if $(filter tidy check-syntax,$(MAKECMDGOALS)),$(call units,build/tidy,0) $(MAINS))
 checked_files := $(SOURCES) $(wildcard src/*/*.h src/*/*/*.h) build/config.mk
 tidy: $(checked_units:%=build/tidy/%.ok)
 build/tidy/%.ok: % $(checked_files) .clang-tidy
-	$(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -iquote . $(source_flags) && touch $@
+	$(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -iquote . $(clang_flags) $(source_flags) && touch $@
 # The compiler of a plain `make` reads the source, but generates no code. Warnings of its later passes need a real build.
 check-syntax: $(checked_units:%=build/tidy/%.parsed)
 build/tidy/%.parsed: % $(checked_files)

@@ -1,5 +1,6 @@
-// newer_libc.c: the functions of glibc 2.38 that libpg_query 18 calls. Debian 12 has glibc 2.36.
-// scripts/fetch-grammar adds them to the library. Compile as C11: under C23, strtoul() is another name for __isoc23_strtoul().
+// newer_libc.c: the functions of glibc 2.38 that libpg_query 18 and libstdc++ call. Debian 12 has glibc 2.36.
+// scripts/fetch-grammar and scripts/fetch-compiler add them to these libraries.
+// Compile as C11: under C23, strtoul() is another name for __isoc23_strtoul().
 #include <stdlib.h>
 #include <string.h>
 
@@ -15,5 +16,5 @@ FALLBACK size_t strlcpy(char *to, const char *from, size_t size) {
     return length;
 }
 
-// C23's function also accepts the prefix 0b in base 0 or 2. The parser calls it only with base 8 or 16.
+// C23's function also accepts the prefix 0b in base 0 or 2. Neither library is given such numbers.
 FALLBACK unsigned long __isoc23_strtoul(const char *text, char **end, int base) { return strtoul(text, end, base); }

@@ -31,7 +31,7 @@ template <auto Member> constexpr ChoiceType choice(std::span<const EnumWord> wor
 
 template <auto Member> constexpr ChoiceType optional_choice(std::span<const EnumWord> words) {
     const auto get = [](const ConstConfigPart &part) {
-        const auto &value = Field(Member).get(part);
+        const auto value = Field(Member).get(part);
         return value ? static_cast<int>(*value) : EnumWord::kUnset;
     };
     const auto set = [](const ConfigPart &part, int value) {

@@ -88,9 +88,7 @@ NodeReport report_of_node(const SharedState &shared, int index, int primary) {
     node.is_primary = index == primary;
     (void)shared.read_node(index, node.snapshot);
     (void)shared.read_observation(index, node.seen);
-    NodePosition position; // a local copy: g++ 12 mistakes a nested NodePosition for its first member
-    (void)shared.read_position(index, position);
-    node.position = position;
+    (void)shared.read_position(index, node.position);
     (void)shared.read_details(index, node.details);
     (void)shared.read_logins(index, node.logins);
     node.detaches = shared.detaches(index);

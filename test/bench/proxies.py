@@ -79,7 +79,7 @@ def build_program(name: str, library: str | None = None) -> Path:
     if not program.exists() or program.stat().st_mtime < source.stat().st_mtime:
         program.parent.mkdir(parents=True, exist_ok=True)
         flags = subprocess.check_output(["pkg-config", "--cflags", "--libs", library], text=True).split() if library else []
-        subprocess.run([os.environ.get("CXX", "c++"), "-std=c++20", "-O2", "-g", "-o", program, source, *flags], check=True)
+        subprocess.run([os.environ.get("CXX", "c++"), "-std=c++23", "-O2", "-g", "-o", program, source, *flags], check=True)
     return program
 
 

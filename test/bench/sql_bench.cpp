@@ -1,6 +1,6 @@
 // What a statement costs before it is known and after. Prints nanoseconds: the best of several rounds, which is what
 // the code costs when the machine does nothing else. Not part of any check. From the top of the tree, after `make`:
-//   g++ -std=c++20 -O2 -Isrc/include -Isrc test/bench/sql_bench.cpp build/libpgbalancer.a -lpg_query -o build/sql_bench
+//   g++ -std=c++23 -O2 -Isrc/include -Isrc test/bench/sql_bench.cpp build/libpgbalancer.a -lpg_query -o build/sql_bench
 #include "common/clock.h"
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"

@@ -108,8 +108,8 @@ std::string restore_sequences_query(const SequenceValueSet &values, SequenceRead
     if (asked == SequenceReads::any) {
         const size_t count = std::min(values.current.size(), kMaxRestored);
         current.assign(values.current.end() - static_cast<std::ptrdiff_t>(count), values.current.end());
-        // The sequence restored last determines lastval(). std::ranges is avoided, because clang 14 cannot compile it.
-        std::stable_partition(current.begin(), current.end(),
+        // The sequence restored last determines lastval().
+        std::ranges::stable_partition(current,
                               [&](const SequenceValue &one) { return one.value != values.last; });
     }
     std::string sql(kRestoreBegin);

@@ -28,8 +28,7 @@ constexpr uint32_t kUnknownEffects = kOpaque | kSetsSetting | kMayUnpin | kTrans
 // Brings a list of names into the form that a Classification has: sorted and without repetitions.
 template <class Names> void sort_unique(Names &names) {
     std::ranges::sort(names);
-    // Not std::ranges::unique: clang 14, which builds the fuzz targets, cannot compile libstdc++'s version.
-    names.erase(std::unique(names.begin(), names.end()), names.end());
+    names.erase(std::ranges::unique(names).begin(), names.end());
     names.shrink_to_fit();
 }
 

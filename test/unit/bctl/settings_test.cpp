@@ -13,8 +13,7 @@ CommandResult<Settings> choose(const CommandLine &line, const char *file = kFile
     return settings ? choose_settings(line, *settings, token) : settings.error();
 }
 
-// Not inlined: g++ 12 then takes an empty optional for one that holds an uninitialised string.
-[[gnu::noinline]] CommandLine with(std::optional<std::string> CommandLine::*option, const char *value) {
+CommandLine with(std::optional<std::string> CommandLine::*option, const char *value) {
     CommandLine line;
     line.*option = value;
     return line;
