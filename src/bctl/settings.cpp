@@ -50,7 +50,7 @@ CommandResult<PrivateFile> read_private_file(const std::string &path) {
     if (!fd && (errno == ENOENT || errno == ENOTDIR || (errno == EACCES && !may_enter_directory_of(path)))) {
         return file;
     }
-    struct stat status {};
+    struct stat status{};
     if (!fd || fstat(fd.get(), &status) != 0) {
         return usage_failure("{}: {}", path, strerror(errno));
     }

@@ -117,7 +117,7 @@ UniqueFd lock_directory_of(const std::string &path) {
 
 // When run as root, gives a new file to the service's account, which is the owner of work_dir.
 void give_to_service(const std::string &path, const Config &config) {
-    struct stat work_dir {};
+    struct stat work_dir{};
     if (geteuid() == 0 && stat(config.work_dir.c_str(), &work_dir) == 0 &&
         chown(path.c_str(), work_dir.st_uid, work_dir.st_gid) != 0) {
         fprintf(stderr, "%s: could not change the file's owner to the owner of work_dir: %s\n", path.c_str(),

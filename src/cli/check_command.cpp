@@ -226,7 +226,7 @@ bool is_service_account(const Config &config) {
         const passwd *account = getpwnam(config.pgbalancer_user.c_str());
         return account != nullptr && account->pw_uid == getuid();
     }
-    struct stat status {};
+    struct stat status{};
     return stat(config.work_dir.c_str(), &status) != 0 || status.st_uid == 0 || status.st_uid == getuid();
 }
 

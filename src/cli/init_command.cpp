@@ -131,9 +131,8 @@ class InitCommand {
 };
 
 InitCommand::InitCommand(InitOptions options, std::string config_file)
-    : options_(std::move(options)), config_file_(std::move(config_file)), own_{.user = options_.role,
-                                                                               .user_password = new_password(),
-                                                                               .admin_password = new_password()},
+    : options_(std::move(options)), config_file_(std::move(config_file)),
+      own_{.user = options_.role, .user_password = new_password(), .admin_password = new_password()},
       api_secret_(new_password()) {
     if (!options_.directory.empty()) {
         config_file_ = options_.directory + "/pgbalancer.conf";

@@ -153,7 +153,7 @@ void MemberRequestServer::log(std::string_view text) const {
 
 // Moves the connection away from standard input, so that no program that this process starts inherits it.
 UniqueFd take_standard_input_socket() {
-    struct stat status {};
+    struct stat status{};
     if (fstat(STDIN_FILENO, &status) != 0 || !S_ISSOCK(status.st_mode)) {
         return {};
     }

@@ -52,7 +52,7 @@ Status replace_file(const std::string &path, std::string_view text, mode_t mode)
 
 Result<EditedFile> read_edited_file(const std::string &path, size_t max_bytes) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-    struct stat status {};
+    struct stat status{};
     if (!fd || fstat(fd.get(), &status) != 0) {
         return Error{strerror(errno)};
     }
@@ -88,7 +88,7 @@ Status replace_edited_file(const std::string &path, std::string_view text) {
     if (!fd) {
         return Error{strerror(errno)};
     }
-    struct stat old {};
+    struct stat old{};
     const bool keeps_owner = stat(path.c_str(), &old) != 0 || (fchown(fd.get(), old.st_uid, old.st_gid) == 0 &&
                                                                fchmod(fd.get(), old.st_mode & 07777) == 0);
     if (!keeps_owner || !write_all(fd.get(), text) || fsync(fd.get()) != 0 ||

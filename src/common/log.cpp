@@ -168,7 +168,7 @@ size_t append_log_line(LogLine &line, LogLevel level, std::string_view message, 
 
 // Removes the last `bytes` bytes of a log file that has `size` bytes. Fails for a pipe, or if the file has grown since.
 bool remove_torn_line(off_t size, size_t bytes) {
-    struct stat file {};
+    struct stat file{};
     const off_t begin = size - static_cast<off_t>(bytes);
     return fstat(sink.fd, &file) == 0 && file.st_size == size && ftruncate(sink.fd, begin) == 0 &&
            lseek(sink.fd, begin, SEEK_SET) == begin;

@@ -43,7 +43,7 @@ class HiddenPrompt {
   public:
     // `when` is TCSAFLUSH to discard what the user has typed ahead, or TCSANOW to keep it.
     HiddenPrompt(int output, int when) : output_(output), when_(when) {
-        struct sigaction cancel {}; // without SA_RESTART, so that the signal interrupts read()
+        struct sigaction cancel{}; // without SA_RESTART, so that the signal interrupts read()
         cancel.sa_handler = on_prompt_signal;
         for (size_t i = 0; i < kPromptSignals.size(); i++) {
             sigaction(kPromptSignals[i], &cancel, &old_actions_[i]);

@@ -698,7 +698,7 @@ void check_readable(const ConfigCheck &check, std::string_view name, const std::
     }
     // Non-blocking, so that a FIFO put in the file's place does not stop a reload.
     const UniqueFd fd(open(file.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-    struct stat status {};
+    struct stat status{};
     if (!fd || fstat(fd.get(), &status) != 0) {
         // pgbouncer starts without its files of passwords and rules, and lets in nobody who needs them.
         check.problems.add(check.line_of(name),
@@ -769,7 +769,7 @@ void check_files(const ConfigCheck &check) {
         check_key(check, "wd_ssl_key", config.wd_ssl_key);
         check_readable(check, "wd_ssl_ca_cert", config.wd_ssl_ca_cert);
     }
-    struct stat status {};
+    struct stat status{};
     const bool has_secret =
         std::ranges::any_of(parameter_table(),
                             [&](const Parameter &row) {

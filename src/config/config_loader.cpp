@@ -38,7 +38,7 @@ constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet
 bool identifies_instance(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
 
 bool exists(const std::string &path) {
-    struct stat status {};
+    struct stat status{};
     return stat(path.c_str(), &status) == 0 || errno != ENOENT;
 }
 

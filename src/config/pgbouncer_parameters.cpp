@@ -129,8 +129,7 @@ constexpr PgbouncerKey kKeys[] = {
 };
 
 std::vector<std::string> words_of(std::string line, std::string_view separators) {
-    std::ranges::replace_if(
-        line, [&](char c) { return separators.find(c) != std::string_view::npos; }, ',');
+    std::ranges::replace_if(line, [&](char c) { return separators.find(c) != std::string_view::npos; }, ',');
     std::vector<std::string> list;
     for (std::string_view rest = line; !rest.empty();) {
         if (const std::string_view word = trimmed(take_until(rest, ',')); !word.empty()) {

@@ -200,7 +200,7 @@ Result<UniqueFd> seal_text(std::string_view text) {
 }
 
 Result<std::string> read_sealed_text(const UniqueFd &fd) {
-    struct stat info {};
+    struct stat info{};
     const int seals = fd ? fcntl(fd.get(), F_GET_SEALS) : -1;
     if (seals < 0 || (seals & kSeals) != kSeals || fstat(fd.get(), &info) != 0 || info.st_size > kMaxTextBytes) {
         return Error{"control channel: the message has no sealed memfd"};

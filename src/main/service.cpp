@@ -147,7 +147,7 @@ std::vector<std::string> exposed_secret_files(const Config &config) {
                                      {"wd_ssl_key", &config.wd_ssl_key},
                                      {"rest_api_users_file", &config.rest_api_users_file},
                                      {"rest_api_keys_file", &config.rest_api_keys_file}}) {
-        struct stat status {};
+        struct stat status{};
         const bool named = !path->empty() && stat(path->c_str(), &status) == 0;
         // A file that root owns may be readable by its group: that is how other accounts are given access.
         const mode_t others = S_IRWXO | (status.st_uid == 0 ? S_IWGRP | S_IXGRP : S_IRWXG);
@@ -220,7 +220,7 @@ Status raise_descriptor_limit(const Config &config) {
 // ---- The account ----
 
 Status become_owner_of(const std::string &owned, const Config &config) {
-    struct stat status {};
+    struct stat status{};
     if (geteuid() != 0 || stat(owned.c_str(), &status) != 0 || status.st_uid == 0) {
         return Ok{};
     }

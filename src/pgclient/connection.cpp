@@ -233,8 +233,7 @@ void PgConnection::start(const std::vector<ConninfoOption> &options, const std::
     connection_.reset(PQconnectStartParams(keywords.data(), values.data(), conninfo.empty() ? 0 : 1));
     // These calls accept the null pointer that libpq returns when it is out of memory.
     PQsetErrorVerbosity(get(), verbosity);
-    PQsetNoticeProcessor(
-        get(), [](void *, const char *) {}, nullptr);
+    PQsetNoticeProcessor(get(), [](void *, const char *) {}, nullptr);
     state_ = PQstatus(get()) == CONNECTION_BAD ? State::failed : State::wants_write;
 }
 

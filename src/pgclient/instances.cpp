@@ -46,8 +46,7 @@ std::string instance_application_name(const Config &config) {
     const std::string head = fmt::format("{}{:02x}{:02x}{:02x}/{} {} ", kInstancePrefix, id.bytes[0], id.bytes[1],
                                          id.bytes[2], pool_capacity(config), kind);
     std::string name = fmt::format("{}:{}", host.substr(0, host.find('.')), config.port);
-    std::ranges::replace_if(
-        name, [](unsigned char c) { return c <= ' ' || c > '~'; }, '?');
+    std::ranges::replace_if(name, [](unsigned char c) { return c <= ' ' || c > '~'; }, '?');
     // Keep the end of a long name, because the names of pods differ there.
     return head + name.substr(name.size() - std::min(name.size(), kMaxApplicationNameBytes - head.size()));
 }

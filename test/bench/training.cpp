@@ -145,8 +145,7 @@ void train(uint32_t nodes, int clients, int steps, bool first = false) {
     with.max_pool = 16;
     with.statement_cache_size = 1024;
     with.prepared_statement_cache_size = 100;
-    WorkerHarness harness(
-        std::move(with), [] { return std::make_unique<ModelServer>(); }, nodes);
+    WorkerHarness harness(std::move(with), [] { return std::make_unique<ModelServer>(); }, nodes);
     std::vector<std::unique_ptr<Application>> applications;
     while (static_cast<int>(applications.size()) < clients) {
         applications.push_back(std::make_unique<Application>(harness, applications.size() % 3 == 2));

@@ -45,8 +45,7 @@ class Transcript {
         end = std::min(end, entries_.size());
         for (size_t i = end < 20 ? 0 : end - 20; i < end; i++) {
             std::string line = entries_[i];
-            std::replace_if(
-                line.begin(), line.end(), [](unsigned char c) { return c < ' '; }, '|');
+            std::replace_if(line.begin(), line.end(), [](unsigned char c) { return c < ' '; }, '|');
             fprintf(stderr, "%s%s\n", title, line.c_str());
         }
     }

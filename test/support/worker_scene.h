@@ -159,9 +159,7 @@ struct Scene {
     Caller client;
 
     explicit Scene(Config with = config(), uint32_t nodes = 1)
-        : harness(
-              std::move(with), [] { return std::make_unique<Mortal>(); }, nodes),
-          client(harness) {}
+        : harness(std::move(with), [] { return std::make_unique<Mortal>(); }, nodes), client(harness) {}
 
     // The servers die with that under way, and others are there at once.
     std::string lost_with(std::string_view bytes) {

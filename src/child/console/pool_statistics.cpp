@@ -79,7 +79,7 @@ std::vector<PoolState> read_pool_states(Worker &worker) {
     const SharedState &shared = worker.shared();
     const int64_t now_us = monotonic_now_us();
     std::vector<PoolState> pools(static_cast<size_t>(shared.pool_rows()));
-    for (int row = 0; PoolState & pool : pools) {
+    for (int row = 0; PoolState &pool : pools) {
         PoolName name;
         const bool has_name = shared.pool_row(row).name.read(name);
         pool.database = name.database.view();

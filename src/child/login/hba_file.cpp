@@ -253,7 +253,7 @@ class RecordReader {
 } // namespace
 
 AuthFiles::Text AuthFilesOnDisk::read(const std::string &path) {
-    struct stat status {};
+    struct stat status{};
     if (stat(path.c_str(), &status) != 0) {
         return {.text = {}, .error = strerror(errno), .missing = errno == ENOENT};
     }

@@ -37,8 +37,7 @@ std::string shown(std::string_view rest) {
 // Shortens text and replaces unprintable characters, like PostgreSQL's sanitize_str().
 std::string printable_part(std::string_view text) {
     std::string out(text.substr(0, 30));
-    std::ranges::replace_if(
-        out, [](char c) { return c < 0x21 || c > 0x7E; }, '?');
+    std::ranges::replace_if(out, [](char c) { return c < 0x21 || c > 0x7E; }, '?');
     return out;
 }
 

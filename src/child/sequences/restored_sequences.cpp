@@ -109,8 +109,7 @@ std::string restore_sequences_query(const SequenceValueSet &values, SequenceRead
         const size_t count = std::min(values.current.size(), kMaxRestored);
         current.assign(values.current.end() - static_cast<std::ptrdiff_t>(count), values.current.end());
         // The sequence restored last determines lastval().
-        std::ranges::stable_partition(current,
-                              [&](const SequenceValue &one) { return one.value != values.last; });
+        std::ranges::stable_partition(current, [&](const SequenceValue &one) { return one.value != values.last; });
     }
     std::string sql(kRestoreBegin);
     sql.append(in_transaction ? "" : kAsynchronousCommit);

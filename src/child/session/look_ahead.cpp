@@ -17,9 +17,8 @@ bool visit_query(Session &session, std::string_view text, const StatementVisitor
     if (!whole || whole->what().kind != StatementKind::multiple) {
         return visit({whole, text});
     }
-    return std::ranges::all_of(split_statements(text, session.settings.lex_rules()), [&](std::string_view part) {
-        return visit({classify_for(session, part), part});
-    });
+    return std::ranges::all_of(split_statements(text, session.settings.lex_rules()),
+                               [&](std::string_view part) { return visit({classify_for(session, part), part}); });
 }
 
 // The statements that the batch's own Parse messages define.

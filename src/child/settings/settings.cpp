@@ -648,8 +648,7 @@ std::string name_with_host(std::string_view name, const PeerSocket &client) {
     const std::string host =
         " - " + (address.is_local_socket() ? address.text() : host_and_port(address.text(), client.port));
     std::string out(name.substr(0, kMaxShownBytes - host.size()));
-    std::ranges::replace_if(
-        out, [](char c) { return !is_plain(c); }, '?');
+    std::ranges::replace_if(out, [](char c) { return !is_plain(c); }, '?');
     return out + host;
 }
 

@@ -226,8 +226,8 @@ PoolerRows route_rows(const CommandContext &context, std::string_view) {
     for (int i = 0; i < shared.node_count(); i++) {
         const NodeSnapshot node = snapshot_of(shared, i);
         for (size_t reason = 0; reason < kRouteReasons; reason++) {
-            const uint64_t count = sum(
-                shared, i, [reason](auto &counters) -> auto & { return counters.routed[reason]; });
+            const uint64_t count =
+                sum(shared, i, [reason](auto &counters) -> auto & { return counters.routed[reason]; });
             if (count > 0) {
                 rows.push_back({node.id, node.hostname.view(), node.port, role_name(node),
                                 route_reason_text(static_cast<RouteReason>(reason)), count});

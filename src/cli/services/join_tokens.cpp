@@ -36,7 +36,7 @@ bool is_hex_digits(std::string_view text, size_t count) {
 class TokenFile {
   public:
     explicit TokenFile(const std::string &work_dir) : work_dir_(work_dir), path_(work_dir + "/join_tokens") {
-        struct stat status {};
+        struct stat status{};
         switched_ = geteuid() == 0 && stat(work_dir.c_str(), &status) == 0 && status.st_uid != 0 &&
                     setegid(status.st_gid) == 0 && seteuid(status.st_uid) == 0;
     }

@@ -62,7 +62,7 @@ std::optional<OwnedCluster> read_owned_cluster(const std::filesystem::path &file
     const std::string version = file.parent_path().parent_path().filename();
     const std::string name = file.parent_path().filename();
     const auto is_name_character = [](unsigned char c) { return isalnum(c) != 0 || c == '_' || c == '.' || c == '-'; };
-    struct stat status {};
+    struct stat status{};
     if (!parse_number<unsigned>(version) || !std::ranges::all_of(name, is_name_character) ||
         lstat(file.c_str(), &status) != 0) {
         return std::nullopt;

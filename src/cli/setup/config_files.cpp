@@ -346,7 +346,7 @@ ConfigSection draft_api(const ExistingConfig &existing, const std::string &work_
 
 Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
     const passwd *account = nullptr;
-    struct stat status {};
+    struct stat status{};
     if (geteuid() != 0) {
         account = getpwuid(geteuid());
         return ServiceOwner{.name = account != nullptr ? account->pw_name : "", .user = geteuid(), .group = getegid()};
@@ -376,7 +376,7 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
 std::optional<ScopedAccount> account_for_file(const std::string &file, const ServiceOwner &owner) {
     const auto owns_directory = [&] {
         const ScopedAccount borrowed(owner.user, owner.group); // it has no power over a directory that it cannot reach
-        struct stat status {};
+        struct stat status{};
         return stat(std::filesystem::path(file).parent_path().c_str(), &status) == 0 && status.st_uid == owner.user;
     };
     if (!owns_directory()) {
@@ -430,7 +430,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     const auto account = right == FileAccess::write ? account_for_file(name, owner) : std::optional<ScopedAccount>();
     std::error_code error;
     const std::string path = std::filesystem::weakly_canonical(name, error); // resolve a symbolic link, so it is kept
-    struct stat before {};
+    struct stat before{};
     const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
     if (const Status written = replace_edited_file(path, text); !written) {
         return make_error("could not write \"{}\": {}", path, written.error().message);

@@ -18,7 +18,9 @@ constexpr size_t kMaxJoinNameBytes = 253;
 constexpr int64_t kMaxTablespaceBytes = int64_t{1} << 50; // so that no sum overflows
 
 // The contents of a file, which may be any bytes.
-template <class Text> struct FileBytes { Text &text; };
+template <class Text> struct FileBytes {
+    Text &text;
+};
 template <class Text> FileBytes<Text> bytes_of(Text &text) { return {text}; }
 
 // ---- The members of each message. One list serves both writing and reading. ----

@@ -141,8 +141,8 @@ Result<CopyTarget> copy_target(const std::string &path, int64_t bytes) {
     while (!path_exists(existing) && existing.has_relative_path()) {
         existing = existing.parent_path();
     }
-    struct stat status {};
-    struct statvfs room {};
+    struct stat status{};
+    struct statvfs room{};
     if (stat(existing.c_str(), &status) != 0 || statvfs(existing.c_str(), &room) != 0) {
         return system_error("could not examine", existing);
     }
@@ -152,7 +152,7 @@ Result<CopyTarget> copy_target(const std::string &path, int64_t bytes) {
 // The site names these paths, so the user must have made the directories. pg_basebackup refuses even lost+found.
 Status check_tablespace_directory(const std::string &location) {
     std::error_code error;
-    struct stat status {};
+    struct stat status{};
     const passwd *owner = getpwnam(kServerAccount);
     if (stat(location.c_str(), &status) != 0 || !S_ISDIR(status.st_mode) || owner == nullptr ||
         status.st_uid != owner->pw_uid || !std::filesystem::is_empty(location, error)) {

@@ -214,7 +214,7 @@ Status write_server_file(const std::string &path, std::string_view text, std::op
     std::error_code ignored; // writing then fails, too
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), ignored);
     const std::string real = mode ? path : std::filesystem::weakly_canonical(path, ignored).string();
-    struct stat before {};
+    struct stat before{};
     const bool exists = stat(real.c_str(), &before) == 0;
     const mode_t wanted = mode.value_or(before.st_mode & 0777);
     // An edit keeps owner and mode. But the cluster's owner cannot give a file to root, and a secret must never have
@@ -229,7 +229,7 @@ Status write_server_file(const std::string &path, std::string_view text, std::op
 Status write_primary_settings(const BlockingConnection &primary, const DebianCluster &cluster,
                               const std::vector<PlannedSetting> &plan) {
     // The cluster's owner controls these directories, so root writes there only with that account's rights.
-    struct stat directory {};
+    struct stat directory{};
     if (stat(cluster.config_directory().c_str(), &directory) != 0) {
         return system_error("could not examine", cluster.config_directory());
     }

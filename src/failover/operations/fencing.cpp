@@ -101,8 +101,7 @@ std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &suc
     const int64_t silence_us = seen.silent_since_monotonic_us != 0
                                    ? monotonic_now_us() - seen.silent_since_monotonic_us
                                    : published.outage_us + wall_now_us() - op.operation.started_us;
-    const auto queries = op.query_nodes(
-        standbys, [](int) { return kReceiptQuery; }, kReceiptTime);
+    const auto queries = op.query_nodes(standbys, [](int) { return kReceiptQuery; }, kReceiptTime);
     std::vector<Receiver> receivers;
     for (size_t i = 0; i < queries.size(); i++) {
         const Receipt *row = queries[i].row(kReceiptColumns);
@@ -366,8 +365,7 @@ std::optional<Receiver> find_receiving_standby(RunningOperation &op, const Succe
 }
 
 Disconnection::~Disconnection() {
-    (void)op_.query_nodes(
-        nodes_, [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kReceiptTime);
+    (void)op_.query_nodes(nodes_, [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kReceiptTime);
 }
 
 void Disconnection::disconnect(const std::vector<Receiver> &receivers) {

@@ -22,8 +22,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
     const auto statement = [&](int node, bool superuser) {
         return conditions_query(op.backend(node), {.superuser = superuser, .costly = !failover});
     };
-    auto queries = op.query_nodes(
-        nodes, [&](int node) { return statement(node, true); }, timeout);
+    auto queries = op.query_nodes(nodes, [&](int node) { return statement(node, true); }, timeout);
     ClusterAnswers cluster = last_answers(op.shared, op.config);
     cluster.primary = op.operation.old_primary;
     for (size_t i = 0; i < nodes.size(); i++) {
@@ -66,8 +65,7 @@ bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
 void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::vector<int> asked) {
     bool settled = false;
     for (int round = 0; round < kMaxRounds && !settled && !asked.empty(); round++) {
-        const auto queries = op.query_nodes(
-            asked, [](int) { return kServerStatusQuery; }, kSurveyTime);
+        const auto queries = op.query_nodes(asked, [](int) { return kServerStatusQuery; }, kSurveyTime);
         settled = round > 0;
         auto pause = kPause;
         for (size_t i = 0; i < asked.size(); i++) {

@@ -43,8 +43,7 @@ std::vector<SlotUser> slot_users(RunningOperation &op, int primary) {
             nodes.push_back(node);
         }
     }
-    const auto queries = op.query_nodes(
-        nodes, [&](int) { return statement; }, kSlotsTime);
+    const auto queries = op.query_nodes(nodes, [&](int) { return statement; }, kSlotsTime);
     std::vector<SlotUser> users;
     std::string cluster;
     for (size_t i = 0; i < nodes.size(); i++) {

@@ -150,7 +150,7 @@ std::optional<WaitExplanation> explain_errors(const ErrorFacts &facts) {
     const bool hits_statements = 2 * facts.errors > facts.statements;
     const bool hits_transactions = facts.transactions >= kManyErrors && 2 * facts.errors > facts.transactions;
     if (is_server_fault(code) ? facts.errors < kManyServerFaults
-        : code == "08006"     ? std::ranges::count(facts.latest, code) < kManyLostConnections
+        : code == "08006" ? std::ranges::count(facts.latest, code) < kManyLostConnections
                           : facts.errors < kManyErrors || !(hits_statements || hits_transactions || code == "25006")) {
         return std::nullopt;
     }

@@ -145,10 +145,7 @@ Rise Trend::find_rise(const auto &ratio_at, bool uses_median) const {
 
 Rise Trend::error_share(size_t kind) const {
     Rise rise = find_rise(
-        [&](size_t i) {
-            return Ratio{spans_[i].errors[kind], spans_[i].runs, spans_[i].errors[kind]};
-        },
-        false);
+        [&](size_t i) { return Ratio{spans_[i].errors[kind], spans_[i].runs, spans_[i].errors[kind]}; }, false);
     rise.high_spans = 0;
     for (const Span &span : spans_) {
         if (span.begin >= std::max(rise.since, kinds_[kind].last - kRecentSeconds) && span.errors[kind] > 0) {

@@ -59,9 +59,8 @@ void TrendWatch::read_feeds() {
     std::map<Trend *, std::pair<uint32_t, uint64_t>> heaviest;
     for (size_t worker = 0; worker < positions_.size(); worker++) {
         const TrendsShm &feeds = shared_.trends(static_cast<int>(worker));
-        feeds.names.read(positions_[worker].names, [this](const TrendName &name) {
-            names_[name.key] = {name, second_};
-        });
+        feeds.names.read(positions_[worker].names,
+                         [this](const TrendName &name) { names_[name.key] = {name, second_}; });
         feeds.figures.read(positions_[worker].figures, [&](const TrendFigures &figures) {
             Trend &trend = (figures.is_login ? users_ : statements_)[figures.subject];
             trend.add(figures, second_);

@@ -29,10 +29,13 @@ constexpr size_t kMaxResponseBytes = 256 * 1024;
 
 // Returns true for a single host name or address. A list of hosts or a Unix socket directory is rejected.
 bool is_host(std::string_view text) {
-    return !text.empty() && text.size() < sizeof MemberBody::host && std::ranges::all_of(text, [](char c) {
-        return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-               std::string_view("-_.:%").find(c) != std::string_view::npos;
-    });
+    return !text.empty() && text.size() < sizeof MemberBody::host &&
+           std::ranges::all_of(
+               text,
+               [](char c) {
+                   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
+                          std::string_view("-_.:%").find(c) != std::string_view::npos;
+               });
 }
 
 // Returns the member's tags as text. Skips tags that a node cannot have, and tags that do not fit into MemberBody.

@@ -230,8 +230,7 @@ HistoryVerdict HistoryEvidence::verdict() const {
 HistoryChecker::HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses,
                                const Config &config, int index, NodeChecker &checker)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config), index_(index), checker_(checker),
-      connection_(
-          loop, "pgbalancer history", [this](const auto &) { end_comparison(); }, kWalComparisonOptions) {
+      connection_(loop, "pgbalancer history", [this](const auto &) { end_comparison(); }, kWalComparisonOptions) {
     period_.arm<&HistoryChecker::poll>(loop_, kHistoryPeriod, this, true);
 }
 

@@ -98,7 +98,7 @@ class IoEvent {
     template <auto Method, class Owner> static void trampoline(evutil_socket_t, short what, void *owner) noexcept {
         (static_cast<Owner *>(owner)->*Method)(what);
     }
-    struct event event_ {};
+    struct event event_{};
     short interest_ = 0;
 };
 
@@ -133,7 +133,7 @@ class TimerEvent {
     template <auto Method, class Owner> static void trampoline(evutil_socket_t, short, void *owner) noexcept {
         (static_cast<Owner *>(owner)->*Method)();
     }
-    struct event event_ {};
+    struct event event_{};
     bool used_ = false;
 };
 
@@ -175,7 +175,7 @@ class IntervalEvent {
         }
     }
     UniqueFd timer_;
-    struct event event_ {};
+    struct event event_{};
 };
 
 // A Unix signal, delivered inside the loop.
@@ -205,7 +205,7 @@ class SignalEvent {
     template <auto Method, class Owner> static void trampoline(evutil_socket_t signal, short, void *owner) noexcept {
         (static_cast<Owner *>(owner)->*Method)(static_cast<int>(signal));
     }
-    struct event event_ {};
+    struct event event_{};
     bool armed_ = false;
 };
 

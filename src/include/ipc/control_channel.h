@@ -60,7 +60,7 @@ enum class ControlType : uint16_t {
     // process of an operation → supervisor
     operation_report = 40, // OperationReportBody
     proceed = 41,          // no body, supervisor → operation: answers the steps `promoting` and `following`
-    stop_operation = 42, // no body, supervisor → operation: an operator has canceled it; stop at the next safe point
+    stop_operation = 42,   // no body, supervisor → operation: an operator has canceled it; stop at the next safe point
     // worker → worker, through the receiver's inbox
     session = 48,         // the serialized state of a session, and the client's socket
     open_connection = 49, // AccountBody: open a server connection, so that a session of this account can follow

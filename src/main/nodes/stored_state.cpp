@@ -124,8 +124,7 @@ void JsonFields::text(const char *name, std::string &value) {
     // Texts come from servers and may be cut inside a character. In invalid UTF-8, non-ASCII bytes become '?'.
     std::string plain = value;
     if (!is_valid_utf8(plain)) {
-        std::ranges::replace_if(
-            plain, [](char c) { return (c & 0x80) != 0; }, '?');
+        std::ranges::replace_if(plain, [](char c) { return (c & 0x80) != 0; }, '?');
     }
     object_.set(name, plain);
 }
@@ -525,7 +524,7 @@ void StateFile::check(const NodeTable &nodes, const SharedState &shared) {
 
 bool StateFile::looks_writable() const {
     const std::string directory = path_.substr(0, path_.rfind('/') + 1);
-    struct statvfs disk {};
+    struct statvfs disk{};
     if (access(directory.c_str(), W_OK | X_OK) != 0 || statvfs(directory.c_str(), &disk) != 0) {
         return false;
     }

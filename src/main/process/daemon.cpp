@@ -76,7 +76,7 @@ Status detach_standard_streams() {
 }
 
 struct flock whole_file() {
-    struct flock lock {};
+    struct flock lock{};
     lock.l_type = F_WRLCK;
     lock.l_whence = SEEK_SET;
     return lock;
@@ -101,8 +101,8 @@ pid_t read_pid(const UniqueFd &fd) {
 // Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
 // which makes the lock worthless.
 bool is_same_file(const UniqueFd &fd, const std::string &path) {
-    struct stat opened {};
-    struct stat named {};
+    struct stat opened{};
+    struct stat named{};
     return fstat(fd.get(), &opened) == 0 && stat(path.c_str(), &named) == 0 && opened.st_ino == named.st_ino &&
            opened.st_dev == named.st_dev;
 }
@@ -252,7 +252,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode, UniqueF
         if (!is_same_file(fd, path)) {
             continue;
         }
-        struct stat info {};
+        struct stat info{};
         // A file with content was left by a process that crashed, or belongs to a process that takes no lock.
         const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
         return LockFile(path, std::move(fd), !found);

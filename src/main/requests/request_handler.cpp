@@ -380,12 +380,12 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
         request.kind == RequestKind::promote     ? operations_.promote(request.node, consent)
         : request.kind == RequestKind::take_over ? operations_.take_over_site(consent)
         : request.kind == RequestKind::hand_over ? operations_.hand_over(request.node)
-        : request.kind == RequestKind::recover   ? operations_.recover(request.node, consent)
-                                                 : operations_.restart({.node = request.node,
-                                                                        .force = request.force,
-                                                                        .conditions = request.conditions,
-                                                                        .timeout = std::chrono::seconds(request.seconds),
-                                                                        .terminate = request.terminate});
+        : request.kind == RequestKind::recover ? operations_.recover(request.node, consent)
+                                               : operations_.restart({.node = request.node,
+                                                                      .force = request.force,
+                                                                      .conditions = request.conditions,
+                                                                      .timeout = std::chrono::seconds(request.seconds),
+                                                                      .terminate = request.terminate});
     return store_start(begun);
 }
 

@@ -55,7 +55,7 @@ bool is_usable_credential(CredentialKind kind, const std::string &name, const st
 }
 
 Result<CredentialFile> read_credential_file(const std::string &path) {
-    struct stat status {};
+    struct stat status{};
     if (stat(path.c_str(), &status) != 0 && errno == ENOENT) {
         return CredentialFile{};
     }

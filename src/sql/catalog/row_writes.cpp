@@ -205,9 +205,8 @@ void CatalogGraph::link_write(Vertex function, const Classification &body, const
     }
     // The marks of DDL pass along this edge.
     edges_.push_back({.user = function, .used = known->second + 1, .effects = kNoEffect, .passes_changes = false});
-    snapshot_.for_each_row_write(body, known->second + 1, false, [&](Vertex write) {
-        edges_.push_back({function, write, passing});
-    });
+    snapshot_.for_each_row_write(body, known->second + 1, false,
+                                 [&](Vertex write) { edges_.push_back({function, write, passing}); });
 }
 
 void CatalogSnapshot::for_each_row_write(const Classification &what, uint32_t writing, bool may_be_renamed,

@@ -216,7 +216,7 @@ class RaftEngine final : public Consensus {
     raft_tracer log_{};
     raft_io io_{};
     raft_fsm fsm_{};
-    struct raft raft_ {};
+    struct raft raft_{};
     RaftIoGuard guard_;
 
     UvHandle<uv_prepare_t> turn_;
@@ -233,7 +233,7 @@ class RaftEngine final : public Consensus {
     raft_change change_{};
     std::vector<Step> steps_; // still to be done
     Done change_done_;        // null if no change is in progress
-    struct raft_transfer transfer_ {};
+    struct raft_transfer transfer_{};
     Done transfer_done_; // null if no transfer is in progress
 };
 

@@ -22,7 +22,7 @@ Status check_readable(const std::string &parameter, const std::string &path) {
         return make_error("wd_ssl needs {}", parameter);
     }
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-    struct stat status {};
+    struct stat status{};
     if (!fd || fstat(fd.get(), &status) != 0) {
         return system_error((fmt::format("{}: could not read", parameter)).c_str(), path);
     }

@@ -163,7 +163,7 @@ class Scenario : protected Cluster {
     static void renumber(Machine &machine) {
         std::vector<BackendConfig> &backends = machine.file.backends;
         std::rotate(backends.begin(), backends.begin() + 1, backends.end());
-        for (int id = 0; BackendConfig & backend : backends) {
+        for (int id = 0; BackendConfig &backend : backends) {
             backend.id = NodeNumber{id++};
         }
         TRACE("pgbalancer {} will have {} as node 0", machine.file.pgbalancer_node_id, backends[0].hostname);

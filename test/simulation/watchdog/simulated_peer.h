@@ -130,9 +130,7 @@ class SimulatedPeer {
     bool alive() const { return alive_; }
     bool leads() const { return alive_ && raft_->state == RAFT_LEADER; }
     raft_index applied() const { return alive_ ? raft_->last_applied : 0; }
-    struct raft *raft() {
-        return raft_;
-    }
+    struct raft *raft() { return raft_; }
     const AgreedState &state() const { return state_; }
 
     // What a supervisor does that leads: everything it knows comes from the agreed state.
@@ -302,8 +300,8 @@ class SimulatedPeer {
     RaftIoGuard guard_;
     AgreedState state_;
     raft_change change_{};
-    struct raft_barrier barrier_ {};
-    struct raft_transfer transfer_ {};
+    struct raft_barrier barrier_{};
+    struct raft_transfer transfer_{};
     bool steps_down_ = false;
     bool wants_back_ = false;
     bool confirming_ = false;

@@ -98,10 +98,8 @@ TEST(what_a_joining_machine_does_with_what_it_finds) {
         {with_cluster(cluster("main", 5432, used)), "has data of its own. To leave it alone", "make"},
         {with_cluster(cluster("main", 5432, unknown)), "may have data of its own", "make"},
         {with_cluster(cluster("main", 5432, unused, "7")), "is no standby", "make"},
-        {[](Scene &s) {
-             s.machine.clusters[0].system_identifier = "7", s.choices = {false, true};
-         },
-         "a second primary", "make"},
+        {[](Scene &s) { s.machine.clusters[0].system_identifier = "7", s.choices = {false, true}; }, "a second primary",
+         "make"},
         {[](Scene &s) {
              s.machine.clusters[0].system_identifier = "7", s.choices = {.cluster_name = "b", .port = 5433};
          },
@@ -125,21 +123,11 @@ TEST(what_a_joining_machine_does_with_what_it_finds) {
         {[](Scene &s) { s.site.machines[0].is_at_caller = true; }, "has this machine's address", "make"},
         {with_listed(unclaimed), "is running, so it cannot be replaced", "make"},
         {[&](Scene &s) { with_listed(unclaimed)(s), with_cluster(standby("main", 5432))(s); }, "replaces 4", "lost"},
-        {[](Scene &s) {
-             s.site.machines = {running(0), running(1)};
-         },
-         "standby", "max_pool"},
-        {[](Scene &s) {
-             s.site.machines = {running(0), running(1), running(2)};
-         },
-         "lower max_pool from 21 to "},
-        {[](Scene &s) {
-             s.site.machines = {running(0), running(1), running(2)}, s.choices = {false, true};
-         },
+        {[](Scene &s) { s.site.machines = {running(0), running(1)}; }, "standby", "max_pool"},
+        {[](Scene &s) { s.site.machines = {running(0), running(1), running(2)}; }, "lower max_pool from 21 to "},
+        {[](Scene &s) { s.site.machines = {running(0), running(1), running(2)}, s.choices = {false, true}; },
          "a witness", "max_pool"},
-        {[](Scene &s) {
-             s.site.machines = {running(0), running(1), running(2)}, s.site.workers = 4;
-         },
+        {[](Scene &s) { s.site.machines = {running(0), running(1), running(2)}, s.site.workers = 4; },
          "max_connections = 100 is too low for 4 members", "make"},
     };
     for (const Case &one : cases) {

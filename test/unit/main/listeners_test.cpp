@@ -134,7 +134,9 @@ TEST(an_existing_file_that_was_not_written_stays) {
     const Directory directory;
     const std::string path = directory.file("lock");
     put(path, "1\n");
-    { auto lock = LockFile::acquire(path, 0600); }
+    {
+        auto lock = LockFile::acquire(path, 0600);
+    }
     assert_true(exists(path));
 }
 
@@ -290,7 +292,7 @@ TEST(clients_can_connect_and_nothing_is_left) {
     const bool tcp = connects(config.port);
     const bool local = connects(path);
     const bool locked = exists(path + ".lock");
-    struct stat info {};
+    struct stat info{};
     stat(path.c_str(), &info);
     const mode_t mode = info.st_mode & 0777;
     if (opened) {

@@ -33,8 +33,7 @@ class Loop {
     Loop() {
         uv_loop_init(&loop_);
         uv_timer_init(&loop_, &tick_);
-        uv_timer_start(
-            &tick_, [](uv_timer_t *) {}, 5, 5);
+        uv_timer_start(&tick_, [](uv_timer_t *) {}, 5, 5);
     }
     ~Loop() {
         uv_close(reinterpret_cast<uv_handle_t *>(&tick_), nullptr);

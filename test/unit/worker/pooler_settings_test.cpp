@@ -38,8 +38,7 @@ bool hand_over(ServingWorker &worker) {
 }
 
 SCENE_TEST(pooler_settings_move_with_their_client) {
-    WorkerHarness harness(
-        config(), [] { return std::make_unique<Mortal>(); }, 2);
+    WorkerHarness harness(config(), [] { return std::make_unique<Mortal>(); }, 2);
     WorkerHarness::Client &client = harness.connect();
     std::string packet;
     MessageWriter w(packet);
