@@ -39,6 +39,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the tests of upgrades build earlier releases
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Trust the checkout, which belongs to another account
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install micromamba, for the versions of PostgreSQL that Debian no longer has

@@ -21,6 +21,9 @@ jobs:
       - name: Install git and make
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Trust the checkout, which belongs to another account
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -83,7 +83,7 @@ template <class Request, class Do> void each_field(Request &request, Do &&with) 
 } // namespace
 
 PasswordCheckResult check_user_spelling(const std::string &user, const std::vector<std::string> &spellings) {
-    if (std::ranges::find(spellings, user) != spellings.end()) {
+    if (std::ranges::contains(spellings, user)) {
         return {.accepted = true};
     }
     const auto stored =

@@ -257,7 +257,7 @@ std::optional<LocalSocket> parse_local_socket(const HttpResponse &refusal) {
     // Accept only pgbalancer's socket names, so that a response cannot direct bctl to another program's socket.
     const bool is_our_socket = socket && socket->starts_with('/') &&
                                socket->substr(socket->rfind('/')).starts_with("/.s.PGBALANCER.") &&
-                               socket->find("/../") == std::string_view::npos;
+                               !socket->contains("/../");
     const bool is_valid_instance =
         !instance.empty() && std::ranges::all_of(instance, [](char c) { return c == '-' || (c >= '0' && c <= '9'); });
     return is_our_socket && is_valid_instance ? std::optional(LocalSocket{std::string(*socket), std::string(instance)})

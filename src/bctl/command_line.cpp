@@ -385,7 +385,7 @@ std::string short_help_text(Tool tool) {
     std::vector<std::string_view> others;
     for (const Command &command : all_commands()) {
         const std::string_view word = first_word(command);
-        if (std::string_view(kCommonCommands).find(fmt::format("\n  {} ", word)) == std::string_view::npos &&
+        if (!std::string_view(kCommonCommands).contains(fmt::format("\n  {} ", word)) &&
             std::ranges::count(others, word) == 0) {
             others.push_back(word);
         }

@@ -126,7 +126,7 @@ CommandResult<FileSettings> read_settings_text(std::string_view text) {
     }
     FileSettings settings;
     for (const auto &[name, value] : *pairs) {
-        if (!name || std::ranges::find(kNames, std::string_view(*name)) == std::end(kNames)) {
+        if (!name || !std::ranges::contains(kNames, std::string_view(*name))) {
             return usage_failure("unknown setting \"{}\"", name.value_or("?"));
         }
         if (!value) {

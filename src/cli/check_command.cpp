@@ -61,8 +61,7 @@ bool lists_any_user(const std::string &pool_passwd) {
     std::string_view rest = file ? file->text.view() : std::string_view();
     while (!rest.empty()) {
         const std::string_view line = take_until(rest, '\n');
-        if (parse_userlist_line(line) ||
-            (!line.starts_with('#') && line.find(':') != std::string_view::npos && !is_pgpass_line(line))) {
+        if (parse_userlist_line(line) || (!line.starts_with('#') && line.contains(':') && !is_pgpass_line(line))) {
             return true;
         }
     }

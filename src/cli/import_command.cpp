@@ -103,7 +103,7 @@ void check_imported_files(ImportedConfiguration &imported, const std::filesystem
     auto errors = load.config ? check_named_files(*load.config).errors : std::vector<std::string>();
     // An import that is already refused has not written its copies.
     std::erase_if(errors, [&](const std::string &error) {
-        const auto names = [&](const char *copy) { return error.find(path.parent_path() / copy) != std::string::npos; };
+        const auto names = [&](const char *copy) { return error.contains((path.parent_path() / copy).string()); };
         return imported.refused &&
                ((imported.pool_passwd && names("pool_passwd")) || (imported.pool_hba && names("pool_hba.conf")));
     });

@@ -166,7 +166,7 @@ UniqueFd take_standard_input_socket() {
 // A mistake in an edited file must not keep the members from acting on their servers, unless it concerns their key.
 const Config *config_for_members(const ConfigLoad &load) {
     const bool doubts_key = std::ranges::any_of(load.problems, [](const ConfigProblem &problem) {
-        return problem.severity == ConfigSeverity::error && problem.message.find("authkey") != std::string::npos;
+        return problem.severity == ConfigSeverity::error && problem.message.contains("authkey");
     });
     if (load.config) {
         return &*load.config;

@@ -98,7 +98,7 @@ std::optional<PeerAddress> PeerAddress::from_sockaddr(const sockaddr *address, s
 }
 
 std::optional<PeerAddress> PeerAddress::from_text(std::string_view text) {
-    if (text.size() >= INET6_ADDRSTRLEN || text.find('\0') != std::string_view::npos) {
+    if (text.size() >= INET6_ADDRSTRLEN || text.contains('\0')) {
         return std::nullopt;
     }
     const std::string terminated(text);
@@ -214,7 +214,7 @@ bool is_own_name(std::string_view host) {
         return false;
     }
     const std::string_view name(buffer);
-    const bool both_whole = host.find('.') != std::string_view::npos && name.find('.') != std::string_view::npos;
+    const bool both_whole = host.contains('.') && name.contains('.');
     return !host.empty() &&
            (both_whole ? equals_ignoring_case(host, name)
                        : equals_ignoring_case(host.substr(0, host.find('.')), name.substr(0, name.find('.'))));
@@ -266,8 +266,8 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
     std::string reason = "no address";
     for (const addrinfo *at = found.get(); at != nullptr; at = at->ai_next) {
         TcpListener listener{.fd = {}, .name = address_name(*at)};
-        if (std::ranges::find(have, listener.name) != have.end() ||
-            std::ranges::find(opened, listener.name, &TcpListener::name) != opened.end()) {
+        if (std::ranges::contains(have, listener.name) ||
+            std::ranges::contains(opened, listener.name, &TcpListener::name)) {
             bound = true;
             continue;
         }

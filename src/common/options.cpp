@@ -134,7 +134,7 @@ std::string_view word_after_h(std::span<const char *const> arguments) {
 }
 
 bool lists_option(std::string_view names, std::string_view name) {
-    return fmt::format(" {} ", names).find(fmt::format(" {} ", name)) != std::string::npos;
+    return fmt::format(" {} ", names).contains(fmt::format(" {} ", name));
 }
 
 } // namespace pgbalancer

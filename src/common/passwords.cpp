@@ -349,7 +349,7 @@ ScramVerifier new_verifier(std::string_view password) {
 
 SecretText saslprep(std::string_view password) {
     const bool ascii = std::all_of(password.begin(), password.end(), [](char c) { return (c & 0x80) == 0; });
-    if (ascii || password.size() > kMaxPreparedBytes || password.find('\0') != std::string_view::npos) {
+    if (ascii || password.size() > kMaxPreparedBytes || password.contains('\0')) {
         return SecretText(password);
     }
     // In place: mapping never makes a text longer, but libidn wants room for the NUL.
@@ -413,7 +413,7 @@ bool contains_password(std::string_view text) {
     std::string packed = lower_case(text);
     std::erase_if(packed, is_space);
     return has_url_with_password(text) ||
-           std::ranges::any_of(kAssignments, [&packed](auto word) { return packed.find(word) != std::string::npos; });
+           std::ranges::any_of(kAssignments, [&packed](auto word) { return packed.contains(word); });
 }
 
 // Returns true if the text contains a URL of the form scheme://user:password@host.

@@ -72,9 +72,7 @@ void keep(const std::string &path, EditedFile file) {
 }
 
 // Only real private keys are passed to other processes, not any file that the configuration names as a key.
-bool is_private_key(std::string_view text) {
-    return text.find("PRIVATE KEY-----") != std::string_view::npos && text.find('\0') == std::string_view::npos;
-}
+bool is_private_key(std::string_view text) { return text.contains("PRIVATE KEY-----") && !text.contains('\0'); }
 
 // Returns an in-memory copy of a key, with the strict permissions that libpq requires.
 UniqueFd copy_of(std::string_view text) {
@@ -203,7 +201,7 @@ std::string readable_key_path(const std::string &path) {
 }
 
 void keep_text(const std::string &path, std::string_view text) {
-    const bool fits = text.size() <= kMaxKeyBytes && text.find('\0') == std::string_view::npos;
+    const bool fits = text.size() <= kMaxKeyBytes && !text.contains('\0');
     keep(path, {.text = SecretText(fits ? text : "")});
 }
 

@@ -15,7 +15,7 @@ constexpr char kValueMark = '\0';
 // Replaces a quoted here-document delimiter, because the shell expands nothing in a document with a quoted delimiter.
 constexpr std::string_view kDocumentEnd = "PGBALANCER_END_OF_TEXT";
 
-bool is_among(char c, std::string_view characters) { return characters.find(c) != std::string_view::npos; }
+bool is_among(char c, std::string_view characters) { return characters.contains(c); }
 bool ends_shell_word(char c) { return is_among(c, " \t\n;&|()<>"); }
 
 std::string with_backslashes(std::string_view text, std::string_view special) {
@@ -80,7 +80,7 @@ class ReferenceWriter {
         int cases = 0; // open case statements, whose patterns end with an unmatched parenthesis
         while (!rest_.empty()) {
             const bool begins_word = out_.empty() || ends_shell_word(out_.back());
-            cases += at_word("case") && rest_.find("esac") != std::string_view::npos ? 1 : 0;
+            cases += at_word("case") && rest_.contains("esac") ? 1 : 0;
             cases -= at_word("esac") && cases > 0 ? 1 : 0;
             starts_shell_ = starts_shell_ || at_word("ssh") || at_word("-c");
             if (at('#') && begins_word) {
@@ -284,7 +284,7 @@ ShellCommand expand_placeholders(std::string_view command, std::span<const Place
             command.remove_prefix(uses_percent && command.starts_with("%%") ? 2 : 1);
             continue;
         }
-        if (std::ranges::find(marks, &*found) == marks.end()) {
+        if (!std::ranges::contains(marks, &*found)) {
             result.environment.emplace_back(found->variable, found->value);
         }
         marks.push_back(&*found);

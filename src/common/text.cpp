@@ -273,7 +273,7 @@ std::optional<SecretText> decoded(std::string_view text) {
 std::optional<SecretText> as_utf8_lines(std::string_view text) {
     std::optional<SecretText> result = decoded(text);
     const std::string_view lines = result ? result->view() : text;
-    if (lines.find('\r') == std::string_view::npos || lines.find('\n') != std::string_view::npos) {
+    if (!lines.contains('\r') || lines.contains('\n')) {
         return result;
     }
     SecretText ended;
@@ -332,7 +332,7 @@ bool has_foreign_quotes(std::string_view text) {
 }
 
 bool begins_with_typographic_quote(std::string_view text) {
-    return (!text.empty() && kWindowsQuotes.find(text[0]) != std::string_view::npos) ||
+    return (!text.empty() && kWindowsQuotes.contains(text[0])) ||
            std::ranges::any_of(kQuotes, [text](std::string_view quote) { return text.starts_with(quote); });
 }
 

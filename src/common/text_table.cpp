@@ -104,8 +104,8 @@ std::vector<size_t> fitted_widths(const std::vector<TableRow> &rows, size_t widt
     size_t room = width + kColumnGap;
     for (size_t i = 0; i < wanted.size(); i++) {
         // A column of names is broken only if it would fill most of the terminal.
-        const bool has_sentences = std::any_of(
-            rows.begin() + 1, rows.end(), [i](const TableRow &row) { return row[i].find(' ') != std::string::npos; });
+        const bool has_sentences =
+            std::any_of(rows.begin() + 1, rows.end(), [i](const TableRow &row) { return row[i].contains(' '); });
         const size_t least = std::min(wanted[i], has_sentences ? kShortestWrappedCell : width * 2 / 3);
         if (least + kColumnGap <= room) {
             widths[i] = least;
@@ -199,7 +199,7 @@ std::string folded(std::string_view text, size_t width, size_t indent) {
     indent = std::min(indent, width / 2);
     std::string result;
     while (!text.empty()) {
-        const bool has_end = text.find('\n') != std::string_view::npos;
+        const bool has_end = text.contains('\n');
         std::string_view line = take_until(text, '\n');
         result += take_fitting(line, width);
         while (!line.empty()) {

@@ -75,7 +75,7 @@ Result<Ok, std::string> NodeTags::add(NodeTag tag) {
             return fmt::format("has a value for {} that is neither true nor false", tag.name);
         }
     }
-    if (std::ranges::find(list_, tag.name, &NodeTag::name) != list_.end()) {
+    if (std::ranges::contains(list_, tag.name, &NodeTag::name)) {
         return fmt::format("names \"{}\" twice", tag.name);
     }
     list_.push_back(std::move(tag));
@@ -101,7 +101,7 @@ int NodeTags::failover_priority() const {
 }
 
 bool NodeTags::is_true(std::string_view name) const {
-    return std::ranges::find(list_, NodeTag{.name = std::string(name), .value = true}) != list_.end();
+    return std::ranges::contains(list_, NodeTag{.name = std::string(name), .value = true});
 }
 
 bool is_tracked_setting(std::string_view name, std::span<const std::string> extra) {

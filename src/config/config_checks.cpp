@@ -83,7 +83,7 @@ ConfigSeverity error_unless_ini(const ConfigCheck &check) {
 }
 
 void check_user_placeholder(const ConfigCheck &check, const std::string &name, const std::string &query) {
-    if (query.find("$1") == std::string::npos) {
+    if (!query.contains("$1")) {
         check.problems.add(check.line_of(name), name + " must contain $1, which stands for the user name",
                            error_unless_ini(check));
     }
@@ -564,7 +564,7 @@ struct ListenPort {
     }
 };
 
-bool is_ipv6(std::string_view address) { return address.find(':') != std::string_view::npos; }
+bool is_ipv6(std::string_view address) { return address.contains(':'); }
 
 bool is_numeric(std::string_view address) {
     return is_ipv6(address) || address.find_first_not_of("0123456789.") == std::string_view::npos;
@@ -822,7 +822,7 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
             "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
     }
     // Outer spaces are reported only for a single word, not for a value such as a command.
-    const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos;
+    const bool is_one_word = !trimmed(value).contains(' ');
     if (is_one_word && without_outer_blanks(value) != value) {
         return warning("the value begins or ends with a space, which counts as part of the value");
     }

@@ -56,7 +56,7 @@ std::string absolute(const std::string &path) {
 
 Result<std::string> read_file(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
-    if (file && file->text.view().find('\0') != std::string_view::npos) {
+    if (file && file->text.view().contains('\0')) {
         return Error{"the file contains a zero byte"};
     }
     return file ? Result(std::string(file->text.view())) : make_error("cannot read the file: {}", file.error().message);

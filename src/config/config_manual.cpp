@@ -240,7 +240,7 @@ std::string manual_default(const Parameter &parameter) {
 
 // A parameter is advanced unless it has a row in the manual's first table, "What most sites set".
 bool is_advanced(std::string_view name) {
-    return std::string_view(kManualHead).find(fmt::format("\n| [`{}`](", name)) == std::string_view::npos;
+    return !std::string_view(kManualHead).contains(fmt::format("\n| [`{}`](", name));
 }
 
 std::string manual_entry(const Parameter &parameter) {

@@ -55,7 +55,7 @@ Status check_url(std::string_view url) {
     if (scheme == 0 || rest.empty() || rest.starts_with('/') || rest.starts_with(':')) {
         return make_error("\"{}\" is not a valid URL: it must begin with http:// or https:// and a host name", url);
     }
-    if (rest.find('@') != std::string_view::npos) {
+    if (rest.contains('@')) {
         return Error{"a URL must not contain a login: use backend_discovery_user and backend_discovery_password"};
     }
     if (std::ranges::any_of(rest, [](unsigned char c) { return c <= ' ' || c >= 0x7f || c == '?' || c == '#'; })) {
@@ -231,7 +231,7 @@ std::vector<DiscoveredNode> parse_members(std::string_view text) {
         const auto port = number_or_zero<uint16_t>(take_until(line, '\t'));
         const std::string_view host = take_until(line, '\t');
         const std::string_view name = take_until(line, '\t');
-        const bool known = std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
+        const bool known = std::ranges::contains(members, name, &DiscoveredNode::name);
         if (number && *number >= -1 && *number < kMaxNodes && port != 0 && !name.empty() && !known) {
             members.push_back({.number = NodeNumber{*number},
                                .name = std::string(name),
@@ -259,7 +259,7 @@ std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, st
         }
     }
     for (const DiscoveredNode &member : listed) {
-        if (!member.host.empty() && std::ranges::find(known, member.name, &DiscoveredNode::name) == known.end()) {
+        if (!member.host.empty() && !std::ranges::contains(known, member.name, &DiscoveredNode::name)) {
             known.push_back(member);
             known.back().number = kNoNodeNumber;
         }
@@ -278,7 +278,7 @@ std::vector<DiscoveredNode> update_dns_members(std::vector<DiscoveredNode> known
         }
     }
     for (const DiscoveredNode &member : listed) {
-        if (room > 0 && std::ranges::find(members, member.name, &DiscoveredNode::name) == members.end()) {
+        if (room > 0 && !std::ranges::contains(members, member.name, &DiscoveredNode::name)) {
             members.push_back(member);
             room--;
         }

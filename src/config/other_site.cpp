@@ -17,7 +17,7 @@ bool is_site_host(std::string_view host, bool is_bracketed) {
 }
 
 Result<SiteServer> parse_site_server(std::string_view item) {
-    const bool is_bracketed = item.starts_with('[') && item.find(']') != std::string_view::npos;
+    const bool is_bracketed = item.starts_with('[') && item.contains(']');
     const size_t end = std::min(item.find(is_bracketed ? ']' : ':'), item.size());
     const std::string_view host = is_bracketed ? item.substr(1, end - 1) : item.substr(0, end);
     const std::string_view rest = item.substr(is_bracketed ? end + 1 : end);

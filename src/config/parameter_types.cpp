@@ -273,7 +273,7 @@ Result<PoolModesType::Modes> PoolModesType::parse(RawValue raw) const {
         if (word == nullptr) {
             return make_error("has a mode that is not one of {}", joined_words(words));
         }
-        if (std::ranges::find(modes, name, &Modes::value_type::first) != modes.end()) {
+        if (std::ranges::contains(modes, name, &Modes::value_type::first)) {
             return make_error("names \"{}\" twice", printable(name));
         }
         modes.emplace_back(name, static_cast<PoolMode>(word->value));

@@ -79,7 +79,7 @@ class EntryConverter {
     // Makes the server of the main entry node 0.
     void add_first_node() {
         const PgbouncerEntry *entry = main_entry();
-        if (entry == nullptr || host_of(*entry).find(',') != std::string::npos) {
+        if (entry == nullptr || host_of(*entry).contains(',')) {
             problems_.error(
                 0, "a variable names a node, so the entry * in [databases] must name one host, which is node 0");
             return;

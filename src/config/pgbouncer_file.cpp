@@ -99,7 +99,7 @@ class IniReader {
     }
 
     void read_line(std::string_view line) {
-        if (line.starts_with('[') && line.find(']') != std::string_view::npos) {
+        if (line.starts_with('[') && line.contains(']')) {
             begin_section(lower_case(take_until(line, ']').substr(1)));
             line = trimmed(line);
         }
@@ -160,7 +160,7 @@ class IniReader {
         while (!rest.empty()) {
             const std::string key = take_ini_text(rest, " \t=").value_or("");
             if (!is_ini_name(key) || !rest.starts_with('=')) {
-                const bool is_url = key.find("://") != std::string::npos;
+                const bool is_url = key.contains("://");
                 problems_.error(line_, "\"{}\": expected key=value, as in host=db1 port=5432{}", printable(name),
                                 is_url                                         ? "; a URL is not accepted"
                                 : key.starts_with(';') || key.starts_with('#') ? "; a comment needs a line of its own"

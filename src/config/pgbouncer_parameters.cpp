@@ -129,7 +129,7 @@ constexpr PgbouncerKey kKeys[] = {
 };
 
 std::vector<std::string> words_of(std::string line, std::string_view separators) {
-    std::ranges::replace_if(line, [&](char c) { return separators.find(c) != std::string_view::npos; }, ',');
+    std::ranges::replace_if(line, [&](char c) { return separators.contains(c); }, ',');
     std::vector<std::string> list;
     for (std::string_view rest = line; !rest.empty();) {
         if (const std::string_view word = trimmed(take_until(rest, ',')); !word.empty()) {
@@ -158,7 +158,7 @@ std::string number_for(std::string_view name, double number, bool is_seconds) {
 namespace {
 
 bool is_one_of(std::string_view word, std::initializer_list<std::string_view> list) {
-    return std::ranges::find(list, lower_case(word)) != list.end();
+    return std::ranges::contains(list, lower_case(word));
 }
 
 // Returns nullopt if the value is not a number of the key's form.
@@ -435,7 +435,7 @@ std::string in_pgbouncer_names(std::string_view message) {
         const size_t length = message.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789_");
         const std::string_view word = message.substr(0, std::max<size_t>(length, 1));
         // `port` and `ssl` are names only at the start of a message.
-        const bool is_name = !is_quoted && length > 0 && (result.empty() || word.find('_') != std::string_view::npos);
+        const bool is_name = !is_quoted && length > 0 && (result.empty() || word.contains('_'));
         result += is_name ? pgbouncer_keys::foreign_name(word) : word;
         is_quoted = is_quoted != (word == "\"");
         message.remove_prefix(word.size());

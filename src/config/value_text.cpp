@@ -121,7 +121,7 @@ std::vector<std::string_view> split_unquoted(std::string_view text, char separat
 
 std::optional<std::string> unquoted(std::string_view item) {
     if (!item.starts_with('"')) {
-        if (item.empty() || item.find('"') != std::string_view::npos) {
+        if (item.empty() || item.contains('"')) {
             return std::nullopt;
         }
         return std::string(item);
@@ -141,7 +141,7 @@ std::optional<std::string> unquoted(std::string_view item) {
 }
 
 std::string quoted_if_needed(std::string_view item, std::string_view separators) {
-    if (!item.empty() && trimmed(item) == item && item.find('"') == std::string_view::npos &&
+    if (!item.empty() && trimmed(item) == item && !item.contains('"') &&
         item.find_first_of(separators) == std::string_view::npos) {
         return std::string(item);
     }
@@ -191,7 +191,7 @@ std::optional<NamedWords> parse_named_words(std::string_view text) {
         }
         std::optional<std::string> name = unquoted(trimmed(piece.substr(0, colon)));
         const std::string_view word = trimmed(piece.substr(colon + 1));
-        if (!name || word.empty() || word.find('"') != std::string_view::npos) {
+        if (!name || word.empty() || word.contains('"')) {
             return std::nullopt;
         }
         pairs.emplace_back(std::move(*name), word);

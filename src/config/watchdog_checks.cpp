@@ -150,7 +150,7 @@ void check_virtual_address(const ConfigCheck &check) {
                         numbered_name(kPeerHostname, peer.id));
         }
     }
-    const bool is_ipv6 = config.delegate_ip.find(':') != std::string::npos;
+    const bool is_ipv6 = config.delegate_ip.contains(':');
     const bool listens = std::ranges::any_of(config.listen_addresses, [&](const std::string &address) {
         return address == "*" || address == (is_ipv6 ? "::" : "0.0.0.0") || address == config.delegate_ip;
     });

@@ -39,7 +39,7 @@ namespace {
 // Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
 bool is_encrypted(const std::string &path) {
     const auto file = read_private_key(path);
-    return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
+    return file && file->text.view().contains("ENCRYPTED");
 }
 
 Error account_error(const Config &config, const std::string &what) {

@@ -198,7 +198,7 @@ bool Upgrade::reap(pid_t pid, int wait_status) {
     std::string_view rest = std::string_view(output).substr(has_passed ? ready + kReadyForUpgrade.size() : 0);
     const std::string_view line = take_until(rest, '\n');
     if (!has_passed) {
-        const bool is_older = line.find(kCheckUpgradeCommand) != std::string_view::npos;
+        const bool is_older = line.contains(kCheckUpgradeCommand);
         fail(is_older ? "the installed program is from before \"pgbalancer upgrade\", and needs a restart"
              : line.empty()
                  ? "the new program " + (wait_status == 0 ? "is not pgbalancer" : command_failure(wait_status))

@@ -120,7 +120,7 @@ bool SessionOptions::note_login(int server_version) {
 
 bool SessionOptions::note_refusal(std::string_view message) {
     const std::string before = text();
-    const auto mentions = [message](std::string_view words) { return message.find(words) != std::string_view::npos; };
+    const auto mentions = [message](std::string_view words) { return message.contains(words); };
     if (mentions("idle_session_timeout") || mentions("transaction_timeout")) {
         server_version_ = 0; // the server was replaced by an older version, which lacks these settings
     }

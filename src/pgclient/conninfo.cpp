@@ -36,7 +36,7 @@ bool read_option_value(std::string_view &rest, std::string &value) {
     const bool quoted = skip_character(rest, '\'');
     while (!rest.empty()) {
         const std::string_view next = consume(rest, 1);
-        if (quoted ? next == "'" : kBlanks.find(next) != std::string_view::npos) {
+        if (quoted ? next == "'" : kBlanks.contains(next)) {
             return true;
         }
         value += next == "\\" ? consume(rest, 1) : next;

@@ -219,7 +219,7 @@ std::string password_socket(const std::string &work_dir) { return work_dir + "/p
 bool uses_password_command(const Config &config, std::string_view user, std::string_view configured) {
     const std::vector<std::string> &users = config.password_command_users;
     return !config.password_command.empty() && configured.empty() &&
-           (users.empty() || std::ranges::find(users, user) != users.end());
+           (users.empty() || std::ranges::contains(users, user));
 }
 
 void PendingPassword::ask(const std::string &socket, const PasswordRequest &request) {

@@ -110,7 +110,7 @@ std::string refusal_remark(FunctionSet refused) {
     for (const OptionalFunction &function : kOptionalFunctions) {
         if ((refused & function.bit) != 0) {
             names.push_back(function.name);
-            if (!function.loss.empty() && std::ranges::find(losses, function.loss) == losses.end()) {
+            if (!function.loss.empty() && !std::ranges::contains(losses, function.loss)) {
                 losses.insert(function.loss == kStaleReads ? losses.begin() : losses.end(), function.loss);
             }
         }

@@ -45,7 +45,7 @@ constexpr ProxiedRefusal kProxiedRefusals[] = {
 
 std::string_view login_sqlstate(std::string_view sqlstate, std::string_view message) {
     const auto *known = std::ranges::find_if(kProxiedRefusals, [message](const ProxiedRefusal &refusal) {
-        return message.starts_with(refusal.begins) && message.find(refusal.contains) != std::string_view::npos;
+        return message.starts_with(refusal.begins) && message.contains(refusal.contains);
     });
     return sqlstate == "XX000" && known != std::end(kProxiedRefusals) ? known->sqlstate : sqlstate;
 }
@@ -116,7 +116,7 @@ std::optional<int32_t> version_number(std::string_view text) {
     std::array<int32_t, 3> parts{};
     size_t count = 0;
     for (bool more = true; more; count++) {
-        more = text.find('.') != std::string_view::npos;
+        more = text.contains('.');
         const auto part = parse_number<int32_t>(take_until(text, '.'));
         if (count == parts.size() || !part || *part < 0 || *part > (count == 0 ? kMaxMajorVersion : 99)) {
             return std::nullopt;
@@ -137,7 +137,7 @@ std::string version_name(int32_t number) {
 }
 
 std::string sql_literal(std::string_view text) {
-    std::string quoted = text.find('\\') == std::string_view::npos ? "'" : " E'";
+    std::string quoted = !text.contains('\\') ? "'" : " E'";
     for (const char c : text) {
         quoted += c == '\'' || c == '\\' ? std::string{c, c} : std::string{c};
     }

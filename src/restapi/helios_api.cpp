@@ -247,7 +247,7 @@ Reply get_helios_version(ApiServer &, ApiCall &) {
 constexpr std::string_view kDigits = "0123456789";
 
 bool skip_one_of(std::string_view &text, std::string_view characters) {
-    const bool found = !text.empty() && characters.find(text.front()) != std::string_view::npos;
+    const bool found = !text.empty() && characters.contains(text.front());
     text.remove_prefix(found ? 1 : 0);
     return found;
 }

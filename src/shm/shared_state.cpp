@@ -562,7 +562,7 @@ int64_t SharedState::defaults_changed_us(std::string_view role, std::string_view
     int64_t latest_us = 0;
     for (const Renewed &renewed : renewed(since, until)) {
         // An older renewal may have affected these names, so the oldest one that was read always counts.
-        const bool theirs = changes_defaults(renewed.why) && std::ranges::find(keys, renewed.whose) != std::end(keys);
+        const bool theirs = changes_defaults(renewed.why) && std::ranges::contains(keys, renewed.whose);
         if (theirs || (since > 0 && latest_us == 0)) {
             latest_us = std::max(latest_us, renewed.time_us);
         }

@@ -23,7 +23,7 @@ void TableMarksShm::raise(TableKey table, int64_t time_us) { change(table, time_
 
 void TableMarksShm::add(CommitShm &commit, TableKey table) {
     const std::span<const TableKey> added(commit.tables.data(), commit.size);
-    if (commit.size == commit.tables.size() || std::ranges::find(added, table) != added.end()) {
+    if (commit.size == commit.tables.size() || std::ranges::contains(added, table)) {
         return;
     }
     table = commit.size + 1 < commit.tables.size() ? table : kAllDatabases;

@@ -173,7 +173,7 @@ class Scene {
         const Transcript &heard = client.heard(); // perhaps in the middle of a message, if the server fell silent there
         require(!heard.broken(), "what a client hears are messages");
         for (const std::string &entry : heard.entries()) {
-            if ((entry[0] == 'D' || entry[0] == 'd') && words_.said.find(entry.substr(2)) == std::string::npos) {
+            if ((entry[0] == 'D' || entry[0] == 'd') && !words_.said.contains(entry.substr(2))) {
                 heard.print("heard: ");
                 require(false, "rows are a server's");
             }

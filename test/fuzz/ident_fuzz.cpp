@@ -49,16 +49,15 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         return 0; // the former maps stay in force
     }
     const std::string names = whole_names(text);
-    const bool has_patterns = text.find('/') != std::string_view::npos;
+    const bool has_patterns = text.contains('/');
     for (const std::string_view system_user : {"joe", "ann@example.org", "/^(.*)$", "\\1", ""}) {
         for (const std::string_view role : {"ann", "joe", "staff", "\\1"}) {
             require(maps.allow("", system_user, role, nullptr) == (system_user == role ? HbaMatch::yes : HbaMatch::no));
             require(maps.allow("m", system_user, role, &known) != HbaMatch::needs_members);
-            const bool named =
-                names.find('m') != std::string::npos && (has_patterns || names.find(system_user) != std::string::npos);
+            const bool named = names.contains('m') && (has_patterns || names.contains(system_user));
             require(named || maps.allow("m", system_user, role, &known) == HbaMatch::no);
             // Who is a member can only be asked of a map that names a group.
-            require(text.find('+') != std::string_view::npos ||
+            require(text.contains('+') ||
                     maps.allow("m", system_user, role, nullptr) == maps.allow("m", system_user, role, &known));
         }
     }

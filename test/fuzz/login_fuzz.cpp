@@ -175,10 +175,10 @@ class Scene {
     }
     bool may_be_in() const {
         const auto name = first().user;
-        const bool knows = answered_ || first_byte_.find(kSecret) != std::string::npos;
+        const bool knows = answered_ || first_byte_.contains(kSecret);
         return name && (*name == "trusted" || ((*name == "password" || *name == "md5" || *name == "scram") && knows));
     }
-    bool is_cancel_request() const { return first_byte_.find("\x04\xd2\x16\x2e") != std::string::npos; }
+    bool is_cancel_request() const { return first_byte_.contains("\x04\xd2\x16\x2e"); }
     void check_neighbour() {
         const size_t before = neighbour_.heard().ready_count();
         require(before == 1, "the first client is in");

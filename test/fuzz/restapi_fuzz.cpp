@@ -118,7 +118,7 @@ class World {
 
     // Unless a body may be missing (HEAD), or have no end (events).
     void check_answers(std::string_view input) const {
-        if (input.find("HEAD") != std::string_view::npos || input.find("events") != std::string_view::npos) {
+        if (input.contains("HEAD") || input.contains("events")) {
             return;
         }
         for (std::string_view rest = heard_; !rest.empty();) {

@@ -49,7 +49,7 @@ void check_options(std::string_view options) {
     }
     std::string again;
     for (const auto &[name, value] : *read) {
-        require(!name.empty() && name.find('-') == std::string::npos && name.find('=') == std::string::npos);
+        require(!name.empty() && !name.contains('-') && !name.contains('='));
         again += " -c " + escaped(name + "=" + value);
     }
     const auto same = read_options(again);
@@ -71,7 +71,7 @@ void check_startup(const StartupMessage &startup) {
         w.string("options").string(startup.raw_options);
     }
     for (const auto &[name, value] : startup.settings) {
-        require((name + value).find('\0') == std::string::npos);
+        require(!(name + value).contains('\0'));
         if (name.empty() || name == "user" || name == "database" || name == "options" || name == "replication" ||
             name.starts_with("_pq_.")) {
             return; // can only be said within `options`

@@ -145,9 +145,9 @@ class Scene {
     }
 
     void check_logins() const {
-        require(within_.ready_count() == 0 || said_within_.find("encrypted") != std::string::npos,
+        require(within_.ready_count() == 0 || said_within_.contains("encrypted"),
                 "who logs in within TLS has said who he is there");
-        require(plain_.ready_count() == 0 || (said_plainly_.find("plain") != std::string::npos && !agreed_),
+        require(plain_.ready_count() == 0 || (said_plainly_.contains("plain") && !agreed_),
                 "who logs in without TLS has said who he is, and has not agreed to it");
     }
 

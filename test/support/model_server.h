@@ -180,7 +180,7 @@ class ModelServer final : public Conversation {
             fail(outcome.sqlstate, outcome.message);
             return;
         }
-        if (text.find("notice") != std::string::npos) {
+        if (text.contains("notice")) {
             append_notice(out_, "NOTICE", "00000", "noticed");
         }
         if (outcome.copy != 0) {

@@ -50,7 +50,7 @@ class ModelSession {
             if (c == '"') {
                 continue;
             }
-            if (std::string_view(" \t\r\n\f\v(),;'=").find(c) == std::string_view::npos) {
+            if (!std::string_view(" \t\r\n\f\v(),;'=").contains(c)) {
                 words.back().push_back(c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c);
             } else if (!words.back().empty()) {
                 words.emplace_back();
@@ -99,7 +99,7 @@ class ModelSession {
         if (name == "default_transaction_isolation") {
             return kIsolation; // without it nobody is sent to a standby
         }
-        return name == "application_name" || name.find('.') != std::string::npos ? kNone : kDefault;
+        return name == "application_name" || name.contains('.') ? kNone : kDefault;
     }
 
     // One statement. A failure has its consequences for the transaction.
@@ -446,7 +446,7 @@ class ModelSession {
             }
         };
         say(!now_.channels.empty(), "listen");
-        say(!now_.temporary.empty() && query.find("pg_depend") != std::string_view::npos, "temp");
+        say(!now_.temporary.empty() && query.contains("pg_depend"), "temp");
         say(!now_.temporary.empty(), "temp schema");
         say(std::any_of(now_.cursors.begin(), now_.cursors.end(), [](const auto &c) { return c.second; }), "cursor");
         say(std::any_of(statements.begin(), statements.end(), [](const auto &s) { return s.second.from_sql; }),
@@ -455,9 +455,8 @@ class ModelSession {
         const auto role = now_.settings.find("role");
         say(role != now_.settings.end() && role->second != "none", "role");
         for (const auto &[name, text] : now_.settings) {
-            const bool custom = name.find('.') != std::string::npos;
-            if (name != "role" &&
-                (!custom || (query.find("'" + name + "'") != std::string_view::npos && !text.empty()))) {
+            const bool custom = name.contains('.');
+            if (name != "role" && (!custom || (query.contains("'" + name + "'") && !text.empty()))) {
                 out.rows.push_back({"setting", name, text});
             }
         }

@@ -25,7 +25,7 @@ class Transcript {
         while (in_.size() - used >= kHeaderBytes) {
             begun_ = true;
             const MessageHeader header = read_header(in_.data() + used);
-            if (header.length < 4 || std::string_view(kTypes).find(header.type) == std::string_view::npos) {
+            if (header.length < 4 || !std::string_view(kTypes).contains(header.type)) {
                 broken_ = true;
                 return;
             }

@@ -66,24 +66,24 @@ class Mortal final : public Conversation {
             append_error(out, "FATAL", sqlstate, "terminating connection");
             return out;
         }
-        const bool stopped = bytes.find("immediate shutdown") != std::string_view::npos;
-        if (stopped || bytes.find("crash elsewhere") != std::string_view::npos) {
+        const bool stopped = bytes.contains("immediate shutdown");
+        if (stopped || bytes.contains("crash elsewhere")) {
             dead_ = true;
             std::string out;
             MessageWriter w(out);
             w.begin('N').string("SWARNING").string(stopped ? "C57P01" : "C57P02").string("Rquickdie").u8(0).end();
             return out;
         }
-        const bool ends = bytes.find("told to end") != std::string_view::npos;
-        const bool half_told = bytes.find("half told") != std::string_view::npos;
+        const bool ends = bytes.contains("told to end");
+        const bool half_told = bytes.contains("half told");
         if (ends && !half_told) {
             std::string out;
-            if (bytes.find("the second one") != std::string_view::npos) {
+            if (bytes.contains("the second one")) {
                 append_command_complete(out, "FIRST");
             }
             return out + farewell();
         }
-        if (bytes.find("deadly") != std::string_view::npos) {
+        if (bytes.contains("deadly")) {
             dead_ = true;
             deaths++;
             return {};

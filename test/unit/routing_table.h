@@ -191,7 +191,7 @@ inline RowConfiguration configuration_of(const RoutingRow &row, bool nodes_chang
     RowConfiguration made;
     std::string text = "backend_hostname0 = a\nbackend_hostname1 = b\nbackend_hostname2 = c\npool_passwd = p\n"
                        "health_check_user = h\n";
-    if (row.configuration.find("read_your_writes") == std::string::npos) {
+    if (!row.configuration.contains("read_your_writes")) {
         text += "read_your_writes = session\n"; // the rows give marks to sessions, not to tables
     }
     for (const auto &[name, value] : words_of(row.configuration)) {

@@ -36,7 +36,7 @@ bool ignores_user_name(const Config &config) {
 }
 
 bool is_listed(const std::vector<std::string> &names, std::string_view name) {
-    return std::ranges::find(names, name) != names.end();
+    return std::ranges::contains(names, name);
 }
 
 ParameterSet::Entries startup_entries(const StartupMessage &startup) {

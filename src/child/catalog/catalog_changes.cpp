@@ -106,9 +106,8 @@ void TableChanges::note_definition(Session &session, const StatementRef &stateme
     }
     // The change's code stands for the functions that the text both defines and calls.
     Classification rest = what;
-    std::erase_if(rest.functions, [&change](const std::string &name) {
-        return std::ranges::find(change.functions, name) != change.functions.end();
-    });
+    std::erase_if(rest.functions,
+                  [&change](const std::string &name) { return std::ranges::contains(change.functions, name); });
     StatementTables tables;
     facts.tables_of(rest, tables);
     note_tables(session, rest, tables);
@@ -139,7 +138,7 @@ bool TableChanges::note_ddl(Session &session, const Classification &what, bool r
         memory_of(*session.server()).changed_tables.all_databases = true;
     }
     const auto stays_temporary = [&](const std::string &name) {
-        const bool created_here = std::ranges::find(what.temporary, name) != what.temporary.end();
+        const bool created_here = std::ranges::contains(what.temporary, name);
         return (created_here && !facts.has_relation(name)) || is_temporary(session, name);
     };
     // DROP … IF EXISTS may mean a table that DDL has made since the snapshot without naming it.

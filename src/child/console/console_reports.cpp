@@ -395,7 +395,7 @@ constexpr ConsoleReport kConsoleReports[] = {
 } // namespace
 
 bool is_driver_setting(std::string_view name) {
-    return std::ranges::find(kDriverSettings, name, &DriverSetting::first) != std::end(kDriverSettings);
+    return std::ranges::contains(kDriverSettings, name, &DriverSetting::first);
 }
 
 ConsoleCommand find_console_report(std::string_view name, const Config &config) {

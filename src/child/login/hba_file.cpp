@@ -114,7 +114,7 @@ class RecordReader {
             int lines = 0;
             record.text = take_hba_line(text, lines);
             next += lines;
-            if (record.text.find('\0') != std::string::npos) {
+            if (record.text.contains('\0')) {
                 fail(std::move(record), "this line contains a zero byte; save the file as UTF-8", out);
                 return; // the rest of the file is not UTF-8 either
             }

@@ -48,8 +48,8 @@ class SyntaxTranslator {
         constexpr std::string_view kSameOutside = "DSWA";
         constexpr std::pair<char, std::string_view> kOtherwise[] = {
             {'y', "\\b"}, {'Y', "\\B"}, {'Z', "\\z"}, {'B', "\\\\"}};
-        if (escape.size() == 2 && (!is_letter_or_digit(c) || kSame.find(c) != std::string_view::npos ||
-                                   (!in_brackets && kSameOutside.find(c) != std::string_view::npos))) {
+        if (escape.size() == 2 &&
+            (!is_letter_or_digit(c) || kSame.contains(c) || (!in_brackets && kSameOutside.contains(c)))) {
             take(2);
             return;
         }
@@ -92,7 +92,7 @@ class SyntaxTranslator {
 
 // True if the expression has a non-greedy quantifier. Without one, the longest match wins, as POSIX requires.
 bool has_non_greedy_quantifier(std::string_view expression) {
-    const auto has = [&](std::string_view quantifier) { return expression.find(quantifier) != std::string_view::npos; };
+    const auto has = [&](std::string_view quantifier) { return expression.contains(quantifier); };
     return has("*?") || has("+?") || has("??") || has("}?");
 }
 
@@ -234,7 +234,7 @@ Result<IdentMaps::Line> IdentMaps::parse_line(const AuthRecord &record) {
         return role_name.error();
     }
     const bool takes_group = user_name->kind == AuthName::Kind::pattern && role_name->kind == AuthName::Kind::literal &&
-                             role.text.find(kFirstGroup) != std::string::npos;
+                             role.text.contains(kFirstGroup);
     return Line{.map = fields[0].front().text,
                 .system_user = std::move(*user_name),
                 .role = std::move(*role_name),

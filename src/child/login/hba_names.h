@@ -85,7 +85,7 @@ class IdentMaps {
     void add(std::string map, std::string system_user, AuthName role) {
         lines_.push_back({std::move(map), {.text = std::move(system_user)}, std::move(role)});
     }
-    bool has(std::string_view map) const { return std::ranges::find(lines_, map, &Line::map) != lines_.end(); }
+    bool has(std::string_view map) const { return std::ranges::contains(lines_, map, &Line::map); }
 
     // Returns whether `system_user` may log in as `role`. If `map` is empty, the two names must be equal. `members` is
     // null if the role memberships are not known yet.

@@ -83,7 +83,7 @@ std::string without_secrets(std::string_view line) {
         bool quoted = std::ranges::count(line.substr(0, at), '"') % 2 != 0;
         shown.append(line.substr(0, at)).append("***");
         // Skip the value, which ends at the first blank or comma outside quotes.
-        while (at < line.size() && (quoted || std::string_view(" \t\r\n,").find(line[at]) == std::string_view::npos)) {
+        while (at < line.size() && (quoted || !std::string_view(" \t\r\n,").contains(line[at]))) {
             quoted = quoted != (line[at++] == '"');
         }
         line.remove_prefix(at);
@@ -444,7 +444,7 @@ class RuleParser {
         int bits = -1;
         const auto [end, code] = std::from_chars(text.data(), text.data() + text.size(), bits);
         // An IPv4-mapped address has 96 more prefix bits: ::ffff:10.0.0.0/104 is 10.0.0.0/8.
-        const bool mapped = base.family == PeerAddress::Family::ipv4 && host.find(':') != std::string_view::npos;
+        const bool mapped = base.family == PeerAddress::Family::ipv4 && host.contains(':');
         bits -= mapped ? 96 : 0;
         if (code != std::errc() || end != text.data() + text.size() || bits < 0 || bits > base.width()) {
             fail(fmt::format("invalid CIDR mask in address \"{}/{}\"", host, text));

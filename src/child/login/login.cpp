@@ -88,8 +88,7 @@ void append_negotiation(std::string &out, const StartupMessage &startup) {
 // without a role of exactly that name. A name mapped through `all` never gets that check.
 bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) {
     return server_user_of(config, startup) != startup.user &&
-           std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
-               config.server_user_map.end();
+           !std::ranges::contains(config.server_user_map, startup.user, &ServerUserEntry::user);
 }
 
 bool has_own_account(int socket) {

@@ -55,7 +55,7 @@ std::string warning_about(std::string_view user, std::string_view secret) {
     if (without_outer_blanks(secret) != secret) {
         return "the password begins or ends with a space, which counts as part of the password";
     }
-    if (secret.find(" #") != std::string_view::npos) {
+    if (secret.contains(" #")) {
         return "the text after # counts as part of the password; put comments on separate lines";
     }
     const bool has_other_case = equals_ignoring_case(secret.substr(0, 4), "TEXT") && !secret.starts_with("TEXT");
@@ -66,7 +66,7 @@ std::string warning_about(std::string_view user, std::string_view secret) {
 
 Result<PasswordEntry> read_line(std::string_view line) {
     const size_t colon = line.find(':');
-    if (colon == std::string_view::npos || colon == 0 || line.find('\0') != std::string_view::npos) {
+    if (colon == std::string_view::npos || colon == 0 || line.contains('\0')) {
         return Error{"expected user:secret"};
     }
     const std::string_view user = line.substr(0, colon);

@@ -98,7 +98,7 @@ Status read_pgbouncer_address(const AuthRecord &record, size_t &at, HbaRule &rul
     if (bits == "all") {
         return Ok{};
     }
-    const bool has_bits = bits.find('/') != std::string_view::npos;
+    const bool has_bits = bits.contains('/');
     const std::string_view text = take_until(bits, '/');
     const auto base = PeerAddress::from_text(text);
     std::optional<PeerAddress> mask = has_bits ? std::nullopt : PeerAddress::from_text(word_at(record, at++));
@@ -106,7 +106,7 @@ Status read_pgbouncer_address(const AuthRecord &record, size_t &at, HbaRule &rul
         mask = prefix_mask(base->family, *count);
     }
     if (!base || !mask || mask->family != base->family ||
-        (base->family == PeerAddress::Family::ipv4 && text.find(':') != std::string_view::npos)) {
+        (base->family == PeerAddress::Family::ipv4 && text.contains(':'))) {
         return Error{"expected an IP address with a mask, or \"all\""};
     }
     if (!std::ranges::equal(base->bytes, mask->bytes, [](auto byte, auto allowed) { return (byte & ~allowed) == 0; })) {

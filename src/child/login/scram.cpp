@@ -85,7 +85,7 @@ std::optional<AuthError> check_shape(std::string_view message) {
     if (message.size() > kMaxSaslMessageBytes) {
         return malformed("The message is too long.");
     }
-    if (message.find('\0') != std::string_view::npos) {
+    if (message.contains('\0')) {
         return malformed("Message length does not match input length.");
     }
     return std::nullopt;
@@ -179,7 +179,7 @@ std::optional<Error> check_server_shape(std::string_view message) {
     if (message.size() > kMaxSaslMessageBytes) {
         return malformed_from_server("message too long");
     }
-    if (message.find('\0') != std::string_view::npos) {
+    if (message.contains('\0')) {
         return malformed_from_server("length mismatch");
     }
     return std::nullopt;

@@ -51,7 +51,7 @@ bool Pools::offer_waiters(Subpool &subpool) {
         is_held(subpool)) {
         return false;
     }
-    if (std::ranges::find(movable_, &subpool) == movable_.end()) {
+    if (!std::ranges::contains(movable_, &subpool)) {
         movable_.push_back(&subpool);
     }
     return true;

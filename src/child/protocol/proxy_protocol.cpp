@@ -23,7 +23,7 @@ Error invalid(std::string_view why) { return {fmt::format("invalid PROXY protoco
 // -- Version 1: "PROXY TCP4 192.0.2.1 192.0.2.9 56324 5432\r\n"
 
 std::optional<PeerAddress> read_address(std::string_view text, bool six) {
-    return (text.find(':') != std::string_view::npos) == six ? PeerAddress::from_text(text) : std::nullopt;
+    return (text.contains(':')) == six ? PeerAddress::from_text(text) : std::nullopt;
 }
 
 std::optional<uint16_t> read_port(std::string_view text) {

@@ -83,8 +83,7 @@ std::pair<std::string, std::string> setting_of_switch(const std::vector<std::str
         return {};
     }
     std::string letters = words[w].substr(1);
-    if (letters.size() == 1 && std::string_view("Sft").find(letters[0]) != std::string_view::npos &&
-        w + 1 < words.size()) {
+    if (letters.size() == 1 && std::string_view("Sft").contains(letters[0]) && w + 1 < words.size()) {
         letters += words[++w];
     }
     for (const Switch &known : kSwitches) {

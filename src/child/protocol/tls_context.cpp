@@ -424,7 +424,7 @@ std::vector<std::string> TlsConnectors::load(const Config &config) {
     }
     std::vector<std::string> problems;
     for (std::string &error : errors) {
-        if (std::ranges::find(problems, error) == problems.end()) {
+        if (!std::ranges::contains(problems, error)) {
             problems.push_back(std::move(error)); // report an error only once if several servers share the file
         }
     }

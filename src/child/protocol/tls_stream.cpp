@@ -332,8 +332,7 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
     client->certificate_dn = distinguished_name(name);
     client->certificate_dns_names = dns_names_in(*certificate);
     // Reject a name with a zero byte: code that treats it as a C string would see only its start (CVE-2009-4034).
-    if (client->certificate_cn.find('\0') != std::string::npos ||
-        client->certificate_dn.find('\0') != std::string::npos) {
+    if (client->certificate_cn.contains('\0') || client->certificate_dn.contains('\0')) {
         problem_ = "the name in the client's certificate contains an embedded null";
         return nullptr;
     }

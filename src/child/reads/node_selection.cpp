@@ -242,8 +242,7 @@ RoutingNeed need_of_statements(Session &session, std::span<const std::string_vie
 bool may_be_refused_whole(const Session &session, std::string_view text) {
     const std::string *encoding = session.settings.reported()->find("server_encoding");
     const bool is_unconverted = session.settings.uses_utf8() && encoding != nullptr && *encoding == "UTF8";
-    return text.find('\\') != std::string_view::npos ||
-           !(is_unconverted ? is_utf8(text) : std::ranges::all_of(text, is_ascii));
+    return text.contains('\\') || !(is_unconverted ? is_utf8(text) : std::ranges::all_of(text, is_ascii));
 }
 
 // Whether need_of_statements() may allow a standby.

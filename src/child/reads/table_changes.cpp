@@ -128,7 +128,7 @@ void TableChanges::note_tables(Session &session, const Classification &what, con
 // Keeps a statement whose tables were noted, for ChangedTables::statements.
 void TableChanges::keep_statement(Session &session, const StatementRef &statement) {
     ChangedTables &changed = memory_of(*session.server()).changed_tables;
-    if (std::ranges::find(changed.statements, statement) != changed.statements.end()) {
+    if (std::ranges::contains(changed.statements, statement)) {
         return;
     }
     if (changed.statements.size() < ChangedTables::kMaxStatements) {

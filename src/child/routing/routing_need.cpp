@@ -163,8 +163,7 @@ bool is_repeatable_setting(std::string_view name) {
     static constexpr std::string_view kRepeatable[] = {
         "application_name", "jit",         "lock_timeout",      "plan_cache_mode", "role",
         "row_security",     "search_path", "statement_timeout", "timezone",        "work_mem"};
-    return name.find('.') != std::string_view::npos || name.starts_with("enable_") ||
-           std::ranges::binary_search(kRepeatable, name);
+    return name.contains('.') || name.starts_with("enable_") || std::ranges::binary_search(kRepeatable, name);
 }
 
 void check_local_settings(RoutingNeed &need, const Classification &what, std::string_view text,

@@ -32,7 +32,7 @@ std::optional<size_t> size_of_request(const Session &session, std::string_view d
             return std::nullopt;
         }
         const std::string_view allowed = last == 0 ? "B" : has_run ? "CHS" : "DE";
-        if (step != BatchReader::Step::message || allowed.find(reader.type()) == std::string_view::npos) {
+        if (step != BatchReader::Step::message || !allowed.contains(reader.type())) {
             return 0;
         }
         const std::string_view portal = until_nul(data.substr(kHeaderBytes));

@@ -15,9 +15,8 @@ bool ConnectionSettings::set(ParameterSetRef settings) {
 
 bool ConnectionSettings::note_custom(const std::string &name) {
     const bool leaves_trace =
-        name.find('.') != std::string::npos ||
-        std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) != login_settings_.end();
-    if (!leaves_trace || std::ranges::find(custom_, name) != custom_.end()) {
+        name.contains('.') || std::ranges::contains(login_settings_, name, &ParameterSet::Entry::name);
+    if (!leaves_trace || std::ranges::contains(custom_, name)) {
         return false;
     }
     custom_.push_back(name);
@@ -38,7 +37,7 @@ ParameterSet::Entries ConnectionSettings::settings_of_session(ParameterSet::Entr
         }
     }
     for (size_t i = trusted_settings_; i < asked.size(); i++) {
-        if (std::ranges::find(custom_, asked[i]) == custom_.end()) {
+        if (!std::ranges::contains(custom_, asked[i])) {
             std::erase_if(found, [&](const ParameterSet::Entry &entry) { return entry.name == asked[i]; });
         }
     }
@@ -54,7 +53,7 @@ bool ConnectionSettings::fits(const Needs &needs) const {
            std::ranges::all_of(custom_, [&](const auto &name) {
                return needs.now->find(name) != nullptr ||
                       ((needs.accepts_empty_custom || std::ranges::count(needs.harmless_leftovers, name) != 0) &&
-                       std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) == login_settings_.end());
+                       !std::ranges::contains(login_settings_, name, &ParameterSet::Entry::name));
            });
 }
 

@@ -212,7 +212,7 @@ void ServerConnection::send_ahead(const OwnRequest &request) {
 bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
     const bool is_condition = ahead_ == 1 && conditions_ != 0; // a condition is the last batch ahead
     const std::string_view replies = is_condition ? "12DCNE" : "12DCNEZ";
-    if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
+    if (!replies.contains(type) || (type == 'E' && read_report(body).fatal())) {
         return false;
     }
     if (type == 'D' && !is_condition) {

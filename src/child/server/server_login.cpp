@@ -552,7 +552,7 @@ bool ServerConnection::retry_without_pid_query() {
 void ServerConnection::on_refusal(const std::string &report) {
     const ServerReport error = read_report(report);
     const bool may_be_protocol = error.sqlstate.starts_with("08") || error.sqlstate == "0A000" ||
-                                 error.sqlstate == "XX000" || error.message.find("protocol") != std::string_view::npos;
+                                 error.sqlstate == "XX000" || error.message.contains("protocol");
     // SQLSTATE 28000 may mean that pg_hba.conf has no line for this kind of encryption.
     const bool retries = retry_without_pid_query() || (refuses_options(error) && retry_without_options()) ||
                          (may_be_protocol && retry_with_old_protocol()) ||

@@ -370,7 +370,7 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
 // Handles a FATAL or PANIC error, which is the server process's last message.
 bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_view body) {
     if (report.severity == "PANIC") {
-        RecentErrorsShm::Entry panic{.sqlstate = {}, .node = static_cast<int16_t>(node_)};
+        RecentError panic{.sqlstate = {}, .node = static_cast<int16_t>(node_)};
         panic.sqlstate.set(report.sqlstate);
         worker_.shared().waits().panic = panic;
         worker_.shared().waits().panic_ms = worker_.now_ms();

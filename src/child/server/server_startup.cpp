@@ -42,7 +42,7 @@ std::string settings_as_options(const StartupSettings &settings) {
         }
         options += options.empty() ? "-c " : " -c ";
         for (const char c : fmt::format("{}={}", name, value)) {
-            if (std::string_view("\\ \t\n\v\f\r").find(c) != std::string_view::npos) {
+            if (std::string_view("\\ \t\n\v\f\r").contains(c)) {
                 options += '\\';
             }
             options += c;
@@ -87,8 +87,7 @@ std::string write_startup_packet(std::string_view user, std::string_view databas
 // too; but behind Neon's proxy the field would be lost, and the login would succeed without the setting.
 bool refuses_options(const ServerReport &error) {
     return (error.sqlstate == "08P01" || error.sqlstate == "0A000") && error.routine.empty() &&
-           error.message.find("options") != std::string_view::npos &&
-           error.message.find("parameter in options") == std::string_view::npos;
+           error.message.contains("options") && !error.message.contains("parameter in options");
 }
 
 uint32_t LoginHistory::protocol(int64_t now_ms) const {

@@ -86,7 +86,7 @@ bool read_bind(FieldReader &fields, SingleStatement &single) {
 
 // Reads one message. Returns its letter for SingleStatement::messages, or 0 if the message does not fit the statement.
 char read_message(char type, FieldReader &fields, SingleStatement &single) {
-    const bool bound = single.messages.find('B') != std::string::npos;
+    const bool bound = single.messages.contains('B');
     switch (type) {
     case 'P':
         single.name = fields.string();

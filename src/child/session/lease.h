@@ -173,8 +173,7 @@ class TemporaryTables {
             return true;
         }
         return !facts.has_relation(name) &&
-               (created_.contains(name) ||
-                (session_has_temporary_objects && facts.knows(name) && name.find('.') == std::string::npos));
+               (created_.contains(name) || (session_has_temporary_objects && facts.knows(name) && !name.contains('.')));
     }
 
   private:

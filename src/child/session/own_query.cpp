@@ -89,8 +89,7 @@ void do_without_snapshot(Session &session) {
 // Whether the pool's user may lack the right to replay a setting that the probe has found. Such a setting is not
 // recorded, so it lasts only while the session is pinned. A refused replay would disconnect the client.
 bool needs_other_role(const Session &session, const ProbeResult &found, const std::string &name) {
-    if (std::ranges::find(found.privileged, name) == found.privileged.end() ||
-        session.settings.now()->find(name) != nullptr) {
+    if (!std::ranges::contains(found.privileged, name) || session.settings.now()->find(name) != nullptr) {
         return false;
     }
     const std::string *is_superuser = session.server()->reported_at_login("is_superuser");
@@ -102,7 +101,7 @@ void take_probed_settings(Session &session, ProbeResult &found) {
     ServerConnection &server = *session.server();
     for (const ParameterSet::Entry &entry : found.settings) {
         // A library's setting is a custom setting on the connections that have not loaded the library.
-        if (entry.name.find('.') != std::string::npos) {
+        if (entry.name.contains('.')) {
             session.database().add_settings_of_functions({entry.name});
         }
     }
@@ -142,7 +141,7 @@ void apply_probe(Session &session, ProbeResult &found) {
         server.note_lent_locks(locks != found.state.end() ? locks->digest : std::string());
     }
     for (const FoundState &state : server.inspection().connect_state) {
-        found.reasons &= std::ranges::find(found.state, state) != found.state.end() ? ~state.reason : ~kNotPinned;
+        found.reasons &= std::ranges::contains(found.state, state) ? ~state.reason : ~kNotPinned;
     }
     if (lease.pending) {
         found.reasons |= pins_for_code(session);

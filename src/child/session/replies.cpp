@@ -79,8 +79,8 @@ std::string_view Session::on_error(const ServerReport &report, std::string_view 
         .pool_wait(pool_->row())
         .count_error(is_imitated ? "P0001" : std::string_view(report.sqlstate), server_->node());
     bump(worker.node_counters(server_->node()).errors);
-    if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&
-        report.message.find(kNoStatement) == std::string_view::npos) {
+    if (report.sqlstate == "26000" && report.message.contains(kServerStatementPrefix) &&
+        !report.message.contains(kNoStatement)) {
         server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
     }
     if (report.sqlstate == "25006") {

@@ -301,7 +301,7 @@ Traces::Passed Traces::pass_boundary() {
 }
 
 void CodeStatements::add(const StatementRef &statement) {
-    if (is_complete_ && std::ranges::find(statements_, statement) == statements_.end()) {
+    if (is_complete_ && !std::ranges::contains(statements_, statement)) {
         statements_.push_back(statement);
         is_complete_ = statements_.size() < kMaxStatements;
     }

@@ -19,7 +19,7 @@ constexpr uint32_t kMayKeepConnection = kPinListen | kPinTempObject | kPinHoldCu
 
 bool may_read_custom_setting(const Classification &what, uint32_t effects, const CatalogFacts &facts) {
     if (what.kind == StatementKind::show) {
-        return what.name.empty() || what.name.find('.') != std::string::npos;
+        return what.name.empty() || what.name.contains('.');
     }
     return (effects & (kOpaque | kShowsSetting | kDdl)) != 0 || facts.may_show_setting(what);
 }

@@ -17,7 +17,7 @@ bool LocalSettings::can_keep(const Session &session, CachedStatement &statement,
                statement.effects(session.database().facts) == (kSetsSetting | kVolatile) &&
                !session.settings.has_role() && may_set_leftovers(session, 2);
     }
-    const bool is_custom = what.name.find('.') != std::string::npos;
+    const bool is_custom = what.name.contains('.');
     return is_repeatable_setting(what.name) && !session.pool()->shares_state() &&
            (!is_custom || (may_set_leftovers(session, 2) && session.pool()->has_leftover(what.name))) &&
            is_simple_set(what, what.effects, without_comments(text), session.settings.has_role());
@@ -101,7 +101,7 @@ void LocalSettings::end_read(Session &session, size_t completed) {
 
 // django-tenants sends the same SET before every statement. Such a repetition changes nothing, and is not kept.
 void LocalSettings::keep(Session &session, Statement next) {
-    if (next.name.find('.') != std::string::npos && session.settings.now()->find(next.name) == nullptr) {
+    if (next.name.contains('.') && session.settings.now()->find(next.name) == nullptr) {
         session.settings.set(next.name, reset_statement(next.name)); // a custom setting exists even after a rollback
     }
     const auto last = std::find_if(kept_.rbegin(), kept_.rend(), [](const Statement &each) {

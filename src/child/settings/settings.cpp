@@ -146,7 +146,7 @@ void note_custom_settings(Session &session, std::vector<std::string> names, cons
     for (const SetConfigCall &call : calls) {
         if (call.name.empty()) {
             session.this_lease.traces.add(kPinSession);
-        } else if (call.name.find('.') != std::string::npos) {
+        } else if (call.name.contains('.')) {
             names.push_back(call.name);
         }
     }
@@ -205,7 +205,7 @@ bool is_followed_by_report(std::string_view name) {
                                            "search_path",
                                            "standard_conforming_strings",
                                            "timezone"};
-    return std::ranges::find(kNames, name) != std::end(kNames);
+    return std::ranges::contains(kNames, name);
 }
 
 // Called before the client is told of a changed setting; see settle_reported_changes().
@@ -294,8 +294,7 @@ bool drop_library_setting(Session &session, const Error &error, std::string_view
     std::string refused; // perhaps a setting of the connection's previous session
     for (const ParameterSetRef &settings : {session.settings.now(), session.server()->settings()}) {
         for (const auto &entry : settings->entries()) {
-            if (is_custom(entry) && entry.name.size() > refused.size() &&
-                message.find(entry.name) != std::string::npos) {
+            if (is_custom(entry) && entry.name.size() > refused.size() && message.contains(entry.name)) {
                 refused = entry.name;
             }
         }
@@ -465,7 +464,7 @@ bool is_replayable(const Session &session, const NamedSettings::Changes &changes
     }
     const auto is_user_entry = [](const auto &entry) { return is_user_setting(entry.name); };
     const bool may_have_role = settings.has_role() || session.this_lease.traces.ever_had(kSetsRole) ||
-                               std::ranges::find(changes.sets, "role") != changes.sets.end();
+                               std::ranges::contains(changes.sets, "role");
     return !may_have_role || changes.sets.empty() ||
            (std::ranges::all_of(changes.sets, is_user_setting) && !has_superuser_role(*session.server()) &&
             std::ranges::all_of(settings.now()->entries(), is_user_entry));
@@ -475,8 +474,7 @@ bool is_replayable(const Session &session, const NamedSettings::Changes &changes
 void adopt_setting(Session &session, std::string_view name, std::string_view statement) {
     ServerConnection &server = *session.server();
     const bool was_same = server.settings() == session.settings.now();
-    if (name.find('.') != std::string_view::npos && !session.settings.has_role() &&
-        !session.this_lease.traces.ever_had(kSetsRole)) {
+    if (name.contains('.') && !session.settings.has_role() && !session.this_lease.traces.ever_had(kSetsRole)) {
         session.pool()->note_accepted_setting(statement);
     }
     session.settings.set(name, statement);
@@ -539,7 +537,7 @@ void adopt_reported_settings(Session &session) {
 void note_settings_in_large(Session &session, std::string_view text, bool more) {
     const auto &asked = session.database().custom_settings;
     for (const std::string &name : session.this_lease.pending->large->take(text, !more)) {
-        if (std::ranges::find(asked, name) == asked.end()) {
+        if (!std::ranges::contains(asked, name)) {
             session.this_lease.traces.add(kPinSession);
         }
     }

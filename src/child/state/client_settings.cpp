@@ -87,7 +87,7 @@ ParameterSetRef ClientSettings::reset(const std::vector<std::string> &names, boo
             names, [&](const auto &name) { return name == setting || (name == "all" && !is_identity); });
     };
     for (const std::string &name : names) { // RESET makes a custom setting that did not exist
-        if (name.find('.') != std::string::npos && !is_pooler_setting(name) && now_->find(name) == nullptr) {
+        if (name.contains('.') && !is_pooler_setting(name) && now_->find(name) == nullptr) {
             set(name, reset_statement(name));
         }
     }

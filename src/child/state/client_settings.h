@@ -13,7 +13,7 @@
 
 namespace pgbalancer {
 
-inline bool is_custom(const ParameterSet::SharedEntry &entry) { return entry.name.find('.') != std::string::npos; }
+inline bool is_custom(const ParameterSet::SharedEntry &entry) { return entry.name.contains('.'); }
 
 class ClientSettings {
   public:

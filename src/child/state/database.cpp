@@ -429,7 +429,7 @@ void Database::note_unmarked_writes() {
 // -- Custom settings and sequences.
 
 bool Database::add_custom_setting(std::string name) {
-    if (std::ranges::find(custom_settings, name) != custom_settings.end()) {
+    if (std::ranges::contains(custom_settings, name)) {
         return true;
     }
     if (custom_settings.size() >= kMaxCustomSettings) {
@@ -441,7 +441,7 @@ bool Database::add_custom_setting(std::string name) {
 
 void Database::add_settings_of_functions(const std::vector<std::string> &names) {
     for (const std::string &name : names) {
-        if (std::ranges::find(custom_settings, name) != custom_settings.end()) {
+        if (std::ranges::contains(custom_settings, name)) {
             continue;
         }
         if (custom_settings.size() >= kMaxSettingsOfFunctions) {

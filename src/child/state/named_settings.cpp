@@ -29,10 +29,10 @@ constexpr std::string_view kUserSettings[] = {
     "work_mem",
 };
 
-bool is_custom_name(std::string_view name) { return name.find('.') != std::string_view::npos; }
+bool is_custom_name(std::string_view name) { return name.contains('.'); }
 
 void add_once(std::vector<std::string> &names, const std::string &name) {
-    if (std::ranges::find(names, name) == names.end()) {
+    if (!std::ranges::contains(names, name)) {
         names.push_back(name);
     }
 }
@@ -41,7 +41,7 @@ void add_once(std::vector<std::string> &names, const std::string &name) {
 
 bool is_user_setting(std::string_view name) {
     return is_custom_name(name) || affects_parsing(name) || name.starts_with("enable_") ||
-           std::ranges::find(kUserSettings, name) != std::end(kUserSettings);
+           std::ranges::contains(kUserSettings, name);
 }
 
 bool NamedSettings::covers(std::string_view name) const {
@@ -58,9 +58,7 @@ void NamedSettings::add(const SettingChange &change, std::string statement) {
     }
     add_once(change.resets ? changes_.resets : changes_.sets, change.name);
     changes_.statements.erase(change.name);
-    const auto is_called = [this](const std::string &name) {
-        return std::ranges::find(called_, name) != called_.end();
-    };
+    const auto is_called = [this](const std::string &name) { return std::ranges::contains(called_, name); };
     if (!change.resets && !statement.empty() && !is_called(change.name)) {
         changes_.statements.emplace(change.name, std::move(statement));
     } else if (change.resets) {

@@ -187,8 +187,8 @@ ParameterSetRef ParameterSetTable::intern(ParameterSet::Entries entries) {
 std::string_view without_host(std::string_view name) {
     const size_t at = name.rfind(" - ");
     const std::string_view host = at == std::string_view::npos ? "" : name.substr(at + 3);
-    const bool is_address = host.find(':') != std::string_view::npos &&
-                            host.find_first_not_of("0123456789abcdef.:[]") == std::string_view::npos;
+    const bool is_address =
+        host.contains(':') && host.find_first_not_of("0123456789abcdef.:[]") == std::string_view::npos;
     return is_address || host == "[local]" ? name.substr(0, at) : name;
 }
 
@@ -226,7 +226,7 @@ std::string quote_literal(std::string_view text) {
         return tag + std::string(text) + tag; // the text has too few q's to contain the tag
     }
     // E'' means the same whatever standard_conforming_strings is.
-    std::string out = text.find('\\') == std::string_view::npos ? "'" : "E'";
+    std::string out = !text.contains('\\') ? "'" : "E'";
     for (const char c : text) {
         if (c == '\'' || c == '\\') {
             out.push_back(c);
@@ -290,7 +290,7 @@ std::string without_query(std::string_view statement) {
     }
     const ParameterSet::Entry entry = setting_in_statement(statement);
     const bool is_spellable = entry.name.size() <= kLongestIdentifier && !entry.name.starts_with('.') &&
-                              !entry.name.ends_with('.') && entry.name.find("..") == std::string::npos;
+                              !entry.name.ends_with('.') && !entry.name.contains("..");
     const bool is_list = std::ranges::any_of(
         kNameLists, [&entry](const char *name) { return strcasecmp(entry.name.c_str(), name) == 0; });
     if (is_list || !is_spellable) {

@@ -374,7 +374,7 @@ std::string sources_of(const Classification &what, uint32_t effects, std::string
     }
     if ((effects & (kOpaque | kRunsCode)) != 0 || sources.empty()) {
         for (const std::string &name : what.relations) {
-            if (std::ranges::find(what.filled, name) == what.filled.end()) {
+            if (!std::ranges::contains(what.filled, name)) {
                 append_relation(sources, SourceKind::touched, name, scope);
             }
         }
@@ -475,7 +475,7 @@ void SequenceSources::note_costly_saving(const std::string &sources, bool had_la
 }
 
 bool SequenceReaders::is_known_reader(const ParameterSetRef &startup) const {
-    return std::ranges::find(asked_, startup) != asked_.end();
+    return std::ranges::contains(asked_, startup);
 }
 
 void SequenceReaders::note_reader(const ParameterSetRef &startup) {

@@ -30,7 +30,7 @@ std::optional<std::string_view> bound_value(std::string_view bound, size_t numbe
 // Whether a text, varchar or char(n) parameter with these bytes has this value as text.
 bool is_plain_value(std::string_view value) {
     constexpr size_t kLongest = 1024;
-    return value.size() <= kLongest && !value.ends_with(' ') && value.find('\0') == std::string_view::npos;
+    return value.size() <= kLongest && !value.ends_with(' ') && !value.contains('\0');
 }
 
 std::optional<std::string_view> value_of(const ConstantArgument &argument, std::string_view bound) {
@@ -39,7 +39,7 @@ std::optional<std::string_view> value_of(const ConstantArgument &argument, std::
 
 bool is_setting_name(std::string_view name) {
     constexpr size_t kLongest = 256;
-    return name.size() <= kLongest && name.find('\0') == std::string_view::npos && is_utf8(name);
+    return name.size() <= kLongest && !name.contains('\0') && is_utf8(name);
 }
 
 // Adds a call for each of SetConfigArguments::pairs, or one without a name if they cannot be read.
@@ -70,7 +70,7 @@ SetConfigCall bound_call(const SetConfigArguments &arguments, std::string_view b
     const std::optional<std::string_view> value = value_of(arguments.value, bound);
     SetConfigCall call{.name = lower_case(*name), .has_value = value.has_value()};
     if (arguments.is_whole_text && value && is_plain_value(*value) && std::ranges::all_of(*name, is_ascii) &&
-        name->find('.') != std::string_view::npos) {
+        name->contains('.')) {
         call.statement = setting_statement(call.name, *value);
     }
     return call;
@@ -109,7 +109,7 @@ std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_v
 
 bool calls_set_config_for_others(std::string_view text) {
     for (size_t at = 0; const auto arguments = next_set_config(text, at);) {
-        if (arguments->name.literal.value_or("").find('.') == std::string_view::npos) {
+        if (!arguments->name.literal.value_or("").contains('.')) {
             return true;
         }
     }
@@ -151,7 +151,7 @@ namespace {
 constexpr std::string_view kOfTransaction = "transaction_";
 
 bool is_same(std::string_view name, const ParameterSet *settings, bool any_custom) {
-    return is_same_on_all_nodes(name) || (any_custom && name.find('.') != std::string_view::npos) ||
+    return is_same_on_all_nodes(name) || (any_custom && name.contains('.')) ||
            (settings != nullptr && !name.starts_with(kOfTransaction) && settings->find(name) != nullptr);
 }
 

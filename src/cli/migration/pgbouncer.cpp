@@ -169,7 +169,7 @@ class PgbouncerImport {
             return !load_.sources.of(name).place.empty();
         }
         return (config_.ssl != ClientEncryption::off || !name.starts_with("ssl_")) &&
-               std::ranges::find(kOmitted, name) == std::end(kOmitted);
+               !std::ranges::contains(kOmitted, name);
     }
 
     // Returns the setting of [pgbouncer] behind a parameter, or null if the file does not have it.

@@ -62,8 +62,7 @@ void convert_servers(Translation &translation) {
     translation.in.remove_if([&nodes](const ForeignSetting &setting) {
         const size_t end = setting.name.find_last_not_of("0123456789") + 1;
         const auto number = parse_number<int>(std::string_view(setting.name).substr(end));
-        return number && lower_case(setting.name).starts_with("backend_") &&
-               std::ranges::find(nodes, *number) == nodes.end();
+        return number && lower_case(setting.name).starts_with("backend_") && !std::ranges::contains(nodes, *number);
     });
     for (const int node : nodes) {
         translation.out.copy(*translation.in.find("backend_hostname" + std::to_string(node)));
@@ -137,7 +136,7 @@ void convert_write_functions(Translation &translation) {
     for (std::string_view rest = setting == nullptr ? "" : std::string_view(setting->value); !rest.empty();) {
         const std::string_view name = trimmed(take_until(rest, ','));
         const std::string_view plain = name.substr(name.starts_with("pg_catalog.") ? name.find('.') + 1 : 0);
-        if (!name.empty() && std::ranges::find(kKnown, plain) == std::end(kKnown)) {
+        if (!name.empty() && !std::ranges::contains(kKnown, plain)) {
             functions += (functions.empty() ? "" : ",") + std::string(name);
         }
     }
@@ -258,7 +257,7 @@ std::string converted_flags(const std::string &flags, bool may_fail_over) {
             text += (text.empty() ? "" : "|") + std::string(is_old_name ? "ALWAYS_PRIMARY" : word);
         }
     }
-    const bool is_disallowed = lower_case(text).find("disallow_to_failover") != std::string::npos;
+    const bool is_disallowed = lower_case(text).contains("disallow_to_failover");
     return may_fail_over || is_disallowed ? text : text + (text.empty() ? "" : "|") + "DISALLOW_TO_FAILOVER";
 }
 
@@ -689,7 +688,7 @@ void convert_log_destination(Translation &translation) {
     if (destination == nullptr) {
         return;
     }
-    if (destination->value.find(',') != std::string::npos) {
+    if (destination->value.contains(',')) {
         translation.out.set("log_destination", "stderr", "pgbalancer supports only one log destination", destination);
     } else {
         translation.out.copy(*destination);
@@ -718,7 +717,7 @@ void convert_reset_queries(Translation &translation) {
     std::string list = translation.in.value("reset_query_list");
     for (std::string_view rest = list; !rest.empty();) {
         const std::string query = lower_case(trimmed(take_until(rest, ';')));
-        if (std::ranges::find(kBuiltIn, query) == std::end(kBuiltIn)) {
+        if (!std::ranges::contains(kBuiltIn, query)) {
             translation.out.remark(
                 RemarkKind::lost, setting->describe(),
                 "pgbalancer resets session state automatically and does not run custom reset statements");

@@ -63,7 +63,7 @@ bool refers_to_files(std::string_view rules) {
     while (!rules.empty()) {
         const std::string_view line = take_until(rules, '\n');
         const std::string_view rule = line.substr(0, line.find('#'));
-        if (rule.find('@') != std::string_view::npos || rule.find("include") != std::string_view::npos) {
+        if (rule.contains('@') || rule.contains("include")) {
             return true;
         }
     }
@@ -80,8 +80,7 @@ bool ForeignSetting::is_on() const { return same_value(value, "on"); }
 
 std::string ForeignSetting::describe() const {
     const std::string lower = lower_case(name);
-    const bool is_secret =
-        lower.find("password") != std::string::npos || lower.ends_with("authkey") || contains_password(value);
+    const bool is_secret = lower.contains("password") || lower.ends_with("authkey") || contains_password(value);
     const bool is_plain = !value.empty() && value.find_first_of(" ,'#") == std::string::npos;
     const std::string text = is_secret && !value.empty() ? "..."
                              : is_plain                  ? printable(value)
@@ -301,7 +300,7 @@ bool has_rule_with(std::string_view rules, std::initializer_list<std::string_vie
         std::string line(take_until(rules, '\n'));
         std::ranges::replace_if(line, is_space, ' ');
         for (std::string_view words = std::string_view(line).substr(0, line.find('#')); !words.empty();) {
-            if (std::ranges::find(methods, take_until(words, ' ')) != methods.end()) {
+            if (std::ranges::contains(methods, take_until(words, ' '))) {
                 return true;
             }
         }
@@ -351,8 +350,8 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     result.pool_hba = std::move(translation.pool_hba);
     result.remarks = translation.out.remarks();
     result.has_secrets = std::ranges::any_of(translation.out.lines(), [](const DraftLine &line) {
-        return !line.value.empty() && (line.name.find("password") != std::string::npos || line.name == "wd_authkey" ||
-                                       contains_password(line.value));
+        return !line.value.empty() &&
+               (line.name.contains("password") || line.name == "wd_authkey" || contains_password(line.value));
     });
     result.refused = translation.out.is_refused();
     return result;

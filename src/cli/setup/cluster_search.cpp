@@ -103,7 +103,7 @@ class ClusterSearch {
     // unreachable and is a configured node, because the other nodes then belong to its cluster.
     void inspect_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
-            return std::ranges::find(unreachable_, named, &UnreachableServer::address) != unreachable_.end();
+            return std::ranges::contains(unreachable_, named, &UnreachableServer::address);
         };
         if (inspected_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
                 return is_silent(named) && is_configured(named);

@@ -389,7 +389,7 @@ ConfigSection draft_sockets(const ExistingConfig &existing, const ServiceOwner &
     ConfigSection part{.comment = "The last directory is where psql looks for sockets on this machine."};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
     std::vector<std::string> directories = existing.config.unix_socket_directories;
-    if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
+    if (!std::ranges::contains(directories, usual) && may_write(owner, usual)) {
         directories.push_back(usual);
         part.settings.emplace_back("unix_socket_directories", fmt::format("{}", fmt::join(directories, ", ")));
     }

@@ -22,9 +22,7 @@ bool is_valid_role_name(const std::string &name) {
     });
 }
 
-bool is_conninfo(const std::string &word) {
-    return word.find('=') != std::string::npos || word.find("://") != std::string::npos;
-}
+bool is_conninfo(const std::string &word) { return word.contains('=') || word.contains("://"); }
 
 // Returns true if -h is followed by a host, as in psql. Otherwise -h asks for the help.
 bool names_host_with_h(std::span<const std::string> words) {

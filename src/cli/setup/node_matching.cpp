@@ -62,8 +62,7 @@ std::vector<ServerInfo> match_configured_nodes(InspectedCluster &cluster, const 
             member->address = address;
         } else if (server_info->cluster == cluster.members.front().cluster && server_info->in_recovery) {
             cluster.members.push_back(*server_info);
-        } else if (std::ranges::find(cluster.former, server_info->instance, &ServerInfo::instance) ==
-                   cluster.former.end()) {
+        } else if (!std::ranges::contains(cluster.former, server_info->instance, &ServerInfo::instance)) {
             report.add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
                              name_of_server(cluster.members.front().address), recovery_hint(config, backend));
             if (server_info->cluster == cluster.members.front().cluster) {

@@ -74,7 +74,7 @@ bool is_tcp_host_of_this_machine(const std::string &host) {
 bool bypass_neon_pooler(std::string &host) {
     constexpr std::string_view kSuffix = "-pooler";
     const std::string_view label = std::string_view(host).substr(0, host.find('.'));
-    if (!label.starts_with("ep-") || !label.ends_with(kSuffix) || host.find(".neon.") == std::string::npos) {
+    if (!label.starts_with("ep-") || !label.ends_with(kSuffix) || !host.contains(".neon.")) {
         return false;
     }
     host.erase(label.size() - kSuffix.size(), kSuffix.size());
@@ -363,12 +363,11 @@ std::optional<std::string> hba_advice(const ServerAddress &server, const std::st
     if (find_sqlstate(reason) != "28000" || server.host.starts_with('/')) {
         return std::nullopt;
     }
-    if (reason.find("client certificate") != std::string::npos) {
+    if (reason.contains("client certificate")) {
         return "the server requires a client certificate: set backend_ssl_cert and backend_ssl_key";
     }
     const std::string address = local_address_for(server.host, server.port);
-    const std::string network =
-        address.empty() ? "ADDRESS/32" : address + (address.find(':') == std::string::npos ? "/32" : "/128");
+    const std::string network = address.empty() ? "ADDRESS/32" : address + (!address.contains(':') ? "/32" : "/128");
     return fmt::format("add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), "
                        "then run SELECT pg_reload_conf():\n      host all all {} scram-sha-256",
                        network);

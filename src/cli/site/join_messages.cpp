@@ -269,8 +269,7 @@ template <class Message> Result<Message> read_join_text(std::string_view text, c
 bool is_plain_word(std::string_view text, std::string_view punctuation) {
     return !text.empty() && text.size() <= kMaxJoinNameBytes && text.front() != '-' && text.front() != '.' &&
            std::ranges::all_of(text, [&](char c) {
-               return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') ||
-                      punctuation.find(c) != std::string_view::npos;
+               return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') || punctuation.contains(c);
            });
 }
 

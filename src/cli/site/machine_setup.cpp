@@ -44,7 +44,7 @@ constexpr int kConnectionsForOneWorker = 20;
 // Other machines may not know such a name.
 bool is_in_hosts_file(const std::string &name) {
     const auto hosts = read_file_text("/etc/hosts");
-    return hosts && lower_case(hosts->value_or("")).find(lower_case(name)) != std::string::npos;
+    return hosts && lower_case(hosts->value_or("")).contains(lower_case(name));
 }
 
 // Returns this machine's addresses that other machines can use for good. The virtual address is not among them.
@@ -143,7 +143,7 @@ Result<SiteMachine> find_this_machine(const std::string &host_option, const std:
     const auto address = main_address(own, neighbor);
     const ResolvedHost resolved = resolve_host(host_name);
     const bool is_name_usable =
-        resolved.full_name.find('.') != std::string::npos && is_plain_word(resolved.full_name, ".-_") &&
+        resolved.full_name.contains('.') && is_plain_word(resolved.full_name, ".-_") &&
         !is_in_hosts_file(resolved.full_name) &&
         std::ranges::all_of(resolved.addresses,
                             [&](const PeerAddress &one) { return find_address(own, one) != nullptr; }) &&
@@ -203,7 +203,7 @@ Result<std::vector<DebianCluster>> list_debian_clusters() {
 
 // The unit postgresql@15-a-b looks for /etc/postgresql/15/a/b.
 Status check_cluster_name(const std::string &name) {
-    return name.find('-') == std::string::npos
+    return !name.contains('-')
                ? Status(Ok{})
                : make_error("systemd cannot start a cluster with a hyphen in its name, as in \"{}\": use another name; "
                             "pg_renamecluster renames an existing cluster",

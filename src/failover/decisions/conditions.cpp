@@ -143,7 +143,7 @@ std::string lacks_logical_slots(const CheckedNode &subject) {
     const std::vector<std::string> own = lines_of_answer(subject.answer("logical_slots"));
     std::string lacking;
     for (const std::string &slot : lines_of_answer(subject.primary().answer("logical_slots"))) {
-        if (std::ranges::find(own, slot) == own.end()) {
+        if (!std::ranges::contains(own, slot)) {
             lacking += (lacking.empty() ? "" : ", ") + slot;
         }
     }
@@ -643,7 +643,7 @@ std::string conditions_query(const BackendConfig &server, QueryScope scope) {
 std::string conditions_query(const BackendConfig &server, std::span<const std::string_view> conditions) {
     std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
     for (const Condition &condition : kConditions) {
-        if (std::ranges::find(conditions, condition.name) != conditions.end()) {
+        if (std::ranges::contains(conditions, condition.name)) {
             rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.query);
         }
     }

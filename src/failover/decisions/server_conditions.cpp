@@ -7,8 +7,7 @@ namespace pgbalancer {
 namespace {
 
 bool needs_directory(const std::string &command) {
-    return command.find("%D") != std::string::npos || command.find("PGBALANCER_NODE_DIRECTORY") != std::string::npos ||
-           runs_server_command(command);
+    return command.contains("%D") || command.contains("PGBALANCER_NODE_DIRECTORY") || runs_server_command(command);
 }
 
 std::string_view without_last_slashes(std::string_view path) { return path.substr(0, path.find_last_not_of('/') + 1); }

@@ -21,8 +21,7 @@ constexpr size_t kMaxNameBytes = 63;
 
 bool can_be_listed(const StandbyFacts &standby) {
     const std::string &name = standby.name;
-    return !standby.nosync && !name.empty() && name.size() <= kMaxNameBytes && name != "*" &&
-           name.find('"') == std::string::npos;
+    return !standby.nosync && !name.empty() && name.size() <= kMaxNameBytes && name != "*" && !name.contains('"');
 }
 
 // Returns true if every WAL sender has loaded the list. A sender releases commits by the list that it has loaded.

@@ -158,7 +158,7 @@ EnvironmentVariables command_environment(const Config &config, const CommandSubj
             {"PGBALANCER_FORCE", subject.force ? "on" : ""}};
 }
 
-bool runs_server_command(const std::string &command) { return command.find("pgbalancer-server") != std::string::npos; }
+bool runs_server_command(const std::string &command) { return command.contains("pgbalancer-server"); }
 
 std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword) {
     const auto found = std::ranges::find(options, keyword, &ConninfoOption::keyword);
@@ -198,7 +198,7 @@ std::vector<CommandWord> words_of_command(std::string_view command) {
     for (size_t i = 0; i < command.size(); i++) {
         const char c = command[i];
         const std::string_view forbidden = quote == ' ' ? ";&|<>()`\\#\n" : quote == '"' ? "(`\\" : "";
-        if (forbidden.find(c) != std::string_view::npos) {
+        if (forbidden.contains(c)) {
             return {};
         }
         const bool separates = quote == ' ' && is_space(c);

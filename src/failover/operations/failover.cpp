@@ -71,8 +71,7 @@ class PrimaryRecheck {
 std::vector<int> all_followers(const RunningOperation &op, const Succession &succession) {
     std::vector<int> nodes = followers(op, succession.successor);
     for (const Assessment &seen : succession.nodes) {
-        if (seen.answers_as_standby && seen.node != succession.successor &&
-            std::ranges::find(nodes, seen.node) == nodes.end()) {
+        if (seen.answers_as_standby && seen.node != succession.successor && !std::ranges::contains(nodes, seen.node)) {
             nodes.push_back(seen.node);
         }
     }

@@ -94,7 +94,7 @@ class ValueChecks {
     std::string load(const std::string &name) {
         const auto libraries = value_items(name, coming(name));
         for (const std::string &library : libraries ? *libraries : std::vector<std::string>()) {
-            const bool is_plugin = name == "local_preload_libraries" && library.find('/') == std::string::npos;
+            const bool is_plugin = name == "local_preload_libraries" && !library.contains('/');
             ServerQuery query{.node = server_.node,
                               .statement = "LOAD " + sql_literal((is_plugin ? "$libdir/plugins/" : "") + library)};
             op_.surroundings.query(std::span(&query, 1), kStatementTime);

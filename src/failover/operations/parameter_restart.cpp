@@ -21,7 +21,7 @@ PendingValues::PendingValues(RunningOperation &op, int node) : op_(op), node_(no
 
 // The parameters for TLS need no restart, but a start fails without their files.
 bool PendingValues::may_cause(std::string_view error) const {
-    const auto mentions = [error](std::string_view word) { return error.find(word) != std::string_view::npos; };
+    const auto mentions = [error](std::string_view word) { return error.contains(word); };
     return !empty() && (!mentions("pg_hba.conf") || former_.contains("hba_file")) && !mentions("ssl_") &&
            !mentions("certificate") && !mentions("private key");
 }

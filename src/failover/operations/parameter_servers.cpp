@@ -224,7 +224,7 @@ std::string ParameterServers::obstacle() const {
 
 std::string ParameterServers::why_unknown(const std::string &name) const {
     const ParameterServer *primary = find(primary_);
-    if (primary == nullptr || !primary->absence.empty() || name.find('.') != std::string::npos) {
+    if (primary == nullptr || !primary->absence.empty() || name.contains('.')) {
         return {};
     }
     const auto shown = op_.query(primary_, fmt::format("SELECT current_setting({})", sql_literal(name)));
@@ -293,7 +293,7 @@ Status ParameterServers::write(const ParameterServer &server, const std::string 
                             : Error{without_severity(query.answer.error().message), query.answer.error().sqlstate};
     };
     // Before PostgreSQL 17, ALTER SYSTEM accepts the parameter of a library that is not loaded only after a SET.
-    const Status known = name.find('.') == std::string::npos
+    const Status known = !name.contains('.')
                              ? Ok{}
                              : run(fmt::format("SELECT set_config({0}, '', false) WHERE current_setting({0}, true) "
                                                "IS NULL",

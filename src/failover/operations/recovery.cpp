@@ -102,7 +102,7 @@ class Recovery {
     Result<BackendConfig> prepare_primary() {
         const std::string &command = op_.config.recovery_command;
         const auto address = op_.address_for(node_, primary_);
-        const bool uses_address = command.find("%H") != std::string::npos || runs_server_command(command);
+        const bool uses_address = command.contains("%H") || runs_server_command(command);
         if (!address && uses_address) { // the command would copy the server from itself
             return address.error();
         }

@@ -151,7 +151,7 @@ void clean_up_slots(RunningOperation &op, int primary) {
                 continue;
             }
             // Another site streams only from the primary. Its slot on a former primary would hold back VACUUM.
-            if (name.starts_with(kSiteSlotName) || std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
+            if (name.starts_with(kSiteSlotName) || std::ranges::contains(users, name, &SlotUser::slot)) {
                 drop_idle_slots(op, standby.node, "slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
                 log_at(LogLevel::warning,

@@ -123,9 +123,7 @@ class Restart {
 
   private:
     // Returns true if pgbalancer or restart_command has refused to stop the server because of its parameters.
-    static bool blames_parameters(std::string_view why) {
-        return why.find("the server would not start") != std::string_view::npos;
-    }
+    static bool blames_parameters(std::string_view why) { return why.contains("the server would not start"); }
 
     // Stored values that one server cannot start with must not wait in the files of the others.
     int fail(const std::string &why, bool cannot_start) {
@@ -243,7 +241,7 @@ class Restart {
                                     .text = op_.config.restart_command,
                                     .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
                                     .timeout = op_.restart.timeout});
-        if (!ended && start_time_.empty() && ended.error().message.find("did not start") != std::string::npos &&
+        if (!ended && start_time_.empty() && ended.error().message.contains("did not start") &&
             query_state(kStatementTime)) {
             return op_.reporter.fail(
                 fmt::format("{}; the server runs with the former values of its parameters", ended.error().message));

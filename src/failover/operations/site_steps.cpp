@@ -149,7 +149,7 @@ bool names_other_site(const Config &config, const std::string &conninfo) {
     std::string_view ports = all_ports;
     for (std::string_view hosts = all_hosts; !hosts.empty();) {
         SiteServer server{.host = std::string(take_until(hosts, ','))};
-        const bool has_one_port = all_ports.find(',') == std::string::npos;
+        const bool has_one_port = !all_ports.contains(',');
         server.port = parse_number<uint16_t>(has_one_port ? ports : take_until(ports, ',')).value_or(server.port);
         is_named = is_named || std::ranges::count(servers, server) > 0;
     }

@@ -274,7 +274,7 @@ class Switchover {
             outcome += fmt::format("; {} {}", op_.name(primary_), kStartsAsStandby);
         } else if (Status started = demotion_.start(); !started) {
             const std::string &why = started.error().message;
-            const bool blames_values = why.find("did not start") != std::string::npos && pending_.may_cause(why);
+            const bool blames_values = why.contains("did not start") && pending_.may_cause(why);
             outcome += fmt::format("; {}{}", why, blames_values ? pending_.take_back() : "");
         }
         if (!problems_of_followers_.empty()) {

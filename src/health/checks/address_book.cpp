@@ -162,7 +162,7 @@ std::optional<NodeTarget> AddressBook::monitoring_target(int node, const Config 
 
 void AddressSearch::start(const NodeTarget &target, std::chrono::milliseconds delay) {
     stop();
-    if (target.addresses.find(',') != std::string::npos) {
+    if (target.addresses.contains(',')) {
         target_ = target;
         delay_.arm<&AddressSearch::begin>(loop_, delay, this);
     }

@@ -106,7 +106,7 @@ void NodeChecker::configure(const Config &config) {
             continue;
         }
         NodeTarget target = addresses_.target(index_, backend, login_for(purpose, config, backend));
-        if (std::ranges::find(targets_, target) == targets_.end()) {
+        if (!std::ranges::contains(targets_, target)) {
             targets_.push_back(std::move(target));
         }
     }
@@ -186,8 +186,7 @@ void NodeChecker::check_new_address() {
 bool NodeChecker::has_name_moved() const {
     const std::string_view last = observation_.address.view();
     const std::string &addresses = addresses_.addresses(index_);
-    return !last.empty() && !addresses.empty() &&
-           fmt::format(",{},", addresses).find(fmt::format(",{},", last)) == std::string::npos;
+    return !last.empty() && !addresses.empty() && !fmt::format(",{},", addresses).contains(fmt::format(",{},", last));
 }
 
 void NodeChecker::begin_attempt() {

@@ -286,8 +286,7 @@ void ConditionWatch::choose_conditions(bool costly, bool reads_files) {
     asked_ = conditions_in({.superuser = connection_.is_superuser(), .costly = costly, .monitor = monitor});
     std::erase_if(asked_, [&](std::string_view condition) {
         return refused_.contains(condition) ||
-               (!reads_files &&
-                conditions_query(backend(), std::span(&condition, 1)).find("pg_file_settings") != std::string::npos);
+               (!reads_files && conditions_query(backend(), std::span(&condition, 1)).contains("pg_file_settings"));
     });
     queries_.assign(1, asked_);
     answers_.clear();

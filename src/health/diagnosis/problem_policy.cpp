@@ -207,7 +207,7 @@ std::optional<WaitExplanation> explain_refused_clients(const RefusalFacts &facts
     const bool is_limit = facts.sqlstate == "53300";
     ExplanationWriter writer(WaitCause::refused_logins, -1);
     const std::string largest =
-        facts.clients > 0 && facts.message.find("max_client_conn") != std::string::npos
+        facts.clients > 0 && facts.message.contains("max_client_conn")
             ? fmt::format(" while {}/{} has {} of the client connections", facts.database, facts.user, facts.clients)
             : "";
     writer.say(fmt::format("pgbalancer has refused {} clients within {}{}, lately with: {}", facts.count,

@@ -109,7 +109,7 @@ void ProblemWatch::check_interruptions() {
             facts.count = node.times_ms.size();
             facts.first_ms = now_ms_ - node.times_ms.front();
             facts.last_ms = now_ms_ - node.times_ms.back();
-            if (const RecentErrorsShm::Entry panic = shared_.waits().panic;
+            if (const RecentError panic = shared_.waits().panic;
                 panic.node == index && std::abs(shared_.waits().panic_ms - node.times_ms.back()) < kPanicExplainsMs) {
                 facts.panic = panic.sqlstate.view();
             }
@@ -224,7 +224,7 @@ ErrorFacts ProblemWatch::error_facts(int row, bool of_server, int64_t span_ms) c
         of_server ? shared_.pool_wait(row).server_faults : shared_.pool_wait(row).other_errors;
     int node = kPlainNode;
     for (uint64_t back = std::min<uint64_t>(facts.errors, recent.latest.size()); back > 0; back--) {
-        const RecentErrorsShm::Entry entry = recent.latest[(last.*errors - back) % recent.latest.size()];
+        const RecentError entry = recent.latest[(last.*errors - back) % recent.latest.size()];
         facts.latest.emplace_back(entry.sqlstate.view());
         node = entry.node;
     }

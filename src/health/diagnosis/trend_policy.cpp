@@ -75,7 +75,7 @@ bool is_named_elsewhere(std::string_view code, bool is_login) {
 bool may_take_key_from_sequence(const TrendName &name) {
     std::string text = lower_case(name.text.view());
     std::erase_if(text, [](char c) { return c == '"' || c == ' '; });
-    const auto has = [&text](const char *part) { return text.find(part) != std::string::npos; };
+    const auto has = [&text](const char *part) { return text.contains(part); };
     return text.starts_with("insert") && (!(has("(id,") || has("(id)")) || has("(default") || has("(nextval("));
 }
 

@@ -93,8 +93,7 @@ void ExplanationWriter::tell_operators(std::string_view detail) {
 
 // A command that would have to be changed for display is left out, because it would do something else.
 bool ExplanationWriter::can_print(const std::string &command) const {
-    return visible(command) == command && command.find('\\') == std::string::npos &&
-           command.size() <= result_.command.kMaxBytes;
+    return visible(command) == command && !command.contains('\\') && command.size() <= result_.command.kMaxBytes;
 }
 
 void ExplanationWriter::advise(std::string_view advice, const std::string &command, WaitRemedy remedy) {

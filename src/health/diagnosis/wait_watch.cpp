@@ -543,7 +543,7 @@ void WaitWatch::add_errors(std::vector<WaitExplanation> &causes) const {
     std::vector<WaitExplanation> problems = problems_.problems();
     for (const WaitExplanation &statement : trends_.failing_statements()) {
         const auto fails_with = [&](std::string_view code) {
-            return statement.sentence.view().find(error_text(code)) != std::string_view::npos;
+            return statement.sentence.view().contains(error_text(code));
         };
         const auto is_same = [&](const WaitExplanation &pool, WaitCause cause, int32_t subject) {
             return pool.cause == cause && pool.subject == subject && pool.database == statement.database &&
@@ -717,8 +717,7 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
         constexpr int64_t kLossNoticedMs = 15000;
         const WaitsShm &waits = shared_.waits();
         const int64_t since_ms = std::max<int64_t>(now_ms_ - missing.missing_ms - kLossNoticedMs, 0);
-        if (const RecentErrorsShm::Entry panic = waits.panic;
-            panic.node == forecast.primary && waits.panic_ms > since_ms) {
+        if (const RecentError panic = waits.panic; panic.node == forecast.primary && waits.panic_ms > since_ms) {
             missing.panic = panic.sqlstate.view();
         }
         missing.has_crashed =

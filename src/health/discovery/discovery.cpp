@@ -34,7 +34,7 @@ bool is_host(std::string_view text) {
                text,
                [](char c) {
                    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                          std::string_view("-_.:%").find(c) != std::string_view::npos;
+                          std::string_view("-_.:%").contains(c);
                });
 }
 
@@ -110,7 +110,7 @@ Result<PatroniCluster> parse_patroni_cluster(std::string_view body) {
     for (size_t i = 0; i < std::min(members.size(), kMaxMembers); i++) {
         const Json object = members.element(i);
         auto member = read_member(object);
-        if (!member || std::ranges::find(answer.members, member->name, &DiscoveredNode::name) != answer.members.end()) {
+        if (!member || std::ranges::contains(answer.members, member->name, &DiscoveredNode::name)) {
             all_valid = false;
             continue;
         }

@@ -14,7 +14,7 @@ namespace {
 // How long to wait for the reload that a list of members causes. A few lists would fill the supervisor's socket.
 constexpr std::chrono::seconds kResendInterval{2};
 
-bool is_ipv6_text(const std::string &address) { return address.find(':') != std::string::npos; }
+bool is_ipv6_text(const std::string &address) { return address.contains(':'); }
 
 std::vector<std::string> address_texts(const std::vector<ResolvedAddress> &answer) {
     std::vector<std::string> texts;
@@ -28,7 +28,7 @@ std::vector<std::string> address_texts(const std::vector<ResolvedAddress> &answe
 }
 
 bool has_member_named(std::span<const DiscoveredNode> members, const std::string &name) {
-    return std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
+    return std::ranges::contains(members, name, &DiscoveredNode::name);
 }
 
 } // namespace
@@ -54,7 +54,7 @@ void NameAddresses::take(std::vector<std::string> answer, const ServerAt &server
     keep_one_family(answer);
     std::ranges::sort(answer); // so that the node numbers do not depend on the order of the records
     for (const std::string &text : answer) {
-        if (std::ranges::find(addresses_, text, &Address::text) == addresses_.end()) {
+        if (!std::ranges::contains(addresses_, text, &Address::text)) {
             add(text);
         }
     }

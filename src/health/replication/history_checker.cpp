@@ -155,8 +155,7 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
     }
     // If the primary's own checkpoint does not look like one, its files are encrypted or have an unknown format.
     const bool readable = is_checkpoint(row[kSourceCheckpoint]);
-    const bool other_bytes =
-        !standby.last_bytes.empty() && standby.last_bytes.find(row[kSourceLastBytes]) == std::string::npos;
+    const bool other_bytes = !standby.last_bytes.empty() && !standby.last_bytes.contains(row[kSourceLastBytes]);
     const bool other_record = !row[kSourceRecord].empty() && !is_checkpoint(row[kSourceRecord]);
     return WalComparison{.differs = standby.replayed_lsn > flushed ? !of_standby_leader
                                                                    : readable && (other_bytes || other_record),

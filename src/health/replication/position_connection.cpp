@@ -485,7 +485,7 @@ void PositionConnection::sample_lsn() {
 bool PositionConnection::awaits_lsn() const { return std::ranges::any_of(questions_, is_lsn_query, &Question::query); }
 
 void PositionConnection::ask(const char *query, NodeConnection::OnResult on_answer) {
-    if (last_ && std::ranges::find(questions_, query, &Question::query) == questions_.end()) {
+    if (last_ && !std::ranges::contains(questions_, query, &Question::query)) {
         questions_.push_back({query, std::move(on_answer)});
         send_next();
     }

@@ -21,7 +21,7 @@ constexpr std::string_view kSecondaryNodes = "citus.use_secondary_nodes";
 // For several servers behind one address, the value is a list.
 bool reads_secondaries(const ServerSettings &settings) {
     const auto found = settings.values.find(kSecondaryNodes);
-    return found != settings.values.end() && found->second.find("always") != std::string::npos;
+    return found != settings.values.end() && found->second.contains("always");
 }
 
 std::string normal_time_zone(std::string_view value) {
@@ -29,7 +29,7 @@ std::string normal_time_zone(std::string_view value) {
                                          "gmt0", "gmt+0", "gmt-0",     "greenwich"};
     const std::string zone = lower_case(value);
     const std::string_view name = std::string_view(zone).substr(zone.starts_with("etc/") ? 4 : 0);
-    return std::ranges::find(kUtc, name) != std::end(kUtc) ? "utc" : zone;
+    return std::ranges::contains(kUtc, name) ? "utc" : zone;
 }
 
 // Normalizes language_territory.codeset@modifier. The codeset is dropped, because the server converts from it.
@@ -70,7 +70,7 @@ std::string normal_value(const ServerSettings &settings, const std::string &name
         return normal_names(value);
     }
     if (name == "default_text_search_config") {
-        return normal_names(value.find('.') == std::string::npos ? "pg_catalog." + value : value);
+        return normal_names(!value.contains('.') ? "pg_catalog." + value : value);
     }
     return value;
 }
@@ -277,7 +277,7 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
     }
     for (const ServerSettings *settings : {&std::as_const(*node.settings), &primary}) {
         for (const std::string &name : settings->hidden) {
-            if (std::ranges::find(node.logged_hidden, name) == node.logged_hidden.end()) {
+            if (!std::ranges::contains(node.logged_hidden, name)) {
                 node.logged_hidden.push_back(name);
                 log_at(LogLevel::warning,
                        "node {}: cannot compare {} with the primary's value: a setting of sr_check_user or "

@@ -69,7 +69,7 @@ struct AddressRange {
 
 // `host`: a name, an address with brackets or without, or the directory of a Unix-domain socket.
 inline std::string host_and_port(std::string_view host, unsigned port) {
-    const bool is_ipv6 = !host.starts_with('/') && !host.starts_with('[') && host.find(':') != std::string_view::npos;
+    const bool is_ipv6 = !host.starts_with('/') && !host.starts_with('[') && host.contains(':');
     const std::string name(host);
     return (is_ipv6 ? "[" + name + "]" : name) + ":" + std::to_string(port);
 }

@@ -108,8 +108,7 @@ class YamlParser {
 
     bool is_encoding_problem() const { return parser_.error == YAML_READER_ERROR; }
     static bool is_indented_by_tab(std::string_view line) {
-        return line.substr(0, std::min(line.find_first_not_of(" \t"), line.size())).find('\t') !=
-               std::string_view::npos;
+        return line.substr(0, std::min(line.find_first_not_of(" \t"), line.size())).contains('\t');
     }
     static bool has_other_space(std::string_view line) { return with_plain_spaces(line, '\0') != line; }
 

@@ -17,8 +17,8 @@ inline constexpr std::string_view kStartsAsPrimary = "is stopped, and no standby
 
 // Returns true if pgbalancer-server has refused a recovery because of commits that only the server has, or may have.
 inline bool has_spared_commits(std::string_view outcome) {
-    return outcome.find(": the server has commits ") != std::string_view::npos ||
-           outcome.find(": the server has removed WAL that may hold commits ") != std::string_view::npos;
+    return outcome.contains(": the server has commits ") ||
+           outcome.contains(": the server has removed WAL that may hold commits ");
 }
 
 // Returns the commits that an operation which has just begun gives up, or an empty text.

@@ -313,7 +313,7 @@ class ServerIds {
             std::ranges::sort(ids_, std::greater{});
         }
     }
-    bool contains(uint64_t id) const { return id != 0 && std::ranges::find(ids_, id) != ids_.end(); }
+    bool contains(uint64_t id) const { return id != 0 && std::ranges::contains(ids_, id); }
     size_t size() const { return static_cast<size_t>(std::ranges::find(ids_, 0) - ids_.begin()); }
     bool has_several() const { return ids_[1] != 0; }
     uint64_t first() const { return ids_.front(); }

@@ -87,19 +87,19 @@ struct ServerWait {
     FixedText<56> text;
 };
 
+struct alignas(uint64_t) RecentError {
+    FixedText<6> sqlstate;
+    int16_t node = 0; // index in the node table, or kPlainNode
+};
+static_assert(std::atomic<RecentError>::is_always_lock_free);
+
 // A number of errors, and the latest of them. Written by any worker.
 struct RecentErrorsShm {
-    struct alignas(uint64_t) Entry {
-        FixedText<6> sqlstate;
-        int16_t node = 0; // index in the node table, or kPlainNode
-    };
-    static_assert(std::atomic<Entry>::is_always_lock_free);
-
     std::atomic<uint64_t> count{0};
-    std::array<std::atomic<Entry>, 7> latest{}; // error n is in slot n % 7
+    std::array<std::atomic<RecentError>, 7> latest{}; // error n is in slot n % 7
 
     void add(std::string_view sqlstate, int node) {
-        Entry entry{.sqlstate = {}, .node = static_cast<int16_t>(node)};
+        RecentError entry{.sqlstate = {}, .node = static_cast<int16_t>(node)};
         entry.sqlstate.set(sqlstate);
         latest[count++ % latest.size()].store(entry, std::memory_order_relaxed);
     }
@@ -137,7 +137,7 @@ struct WaitsShm {
     std::atomic<int32_t> crashed_node{0};
     std::atomic<int64_t> crashed_ms{0};
     // Likewise, the last PANIC that a connection has received. It gives the reason for the crash that follows.
-    std::atomic<RecentErrorsShm::Entry> panic{};
+    std::atomic<RecentError> panic{};
     std::atomic<int64_t> panic_ms{0};
 };
 

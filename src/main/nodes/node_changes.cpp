@@ -510,7 +510,7 @@ std::string NodeTable::reason_of(int index, NodeStatus status) const {
     }
     Operation last;
     const bool was_handed_over = shared_.read_operation(shared_.last_operation(), last) && last.old_primary == index &&
-                                 last.message.view().find(kStartsAsStandby) != std::string_view::npos;
+                                 last.message.view().contains(kStartsAsStandby);
     if (node.is_guarded || was_handed_over) {
         return "former primary, which will start as a standby" + (reason.empty() ? "" : "; " + reason);
     }

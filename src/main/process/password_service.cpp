@@ -162,10 +162,10 @@ std::vector<std::string> PasswordRun::error_lines(std::string_view password) con
     std::string_view rest = error_text_.view();
     while (!rest.empty()) {
         // Drop a last line that was truncated: it may hold part of a secret, which the search below would miss.
-        const bool cut = rest.find('\n') == std::string_view::npos && error_text_.view().size() == kMaxErrorBytes;
+        const bool cut = !rest.contains('\n') && error_text_.view().size() == kMaxErrorBytes;
         const std::string_view line = trimmed(take_until(rest, '\n'));
         if (!line.empty() && !cut) {
-            const bool shows = !password.empty() && line.find(password) != std::string_view::npos;
+            const bool shows = !password.empty() && line.contains(password);
             lines.push_back(shows ? "(line hidden, because it contains the password)" : printable(line));
         }
     }

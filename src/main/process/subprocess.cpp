@@ -34,7 +34,7 @@ constexpr std::string_view kOwnVariables[] = {kSocketVariable, "NOTIFY_SOCKET", 
                                               "LISTEN_FDS",    "LISTEN_FDNAMES",   "LISTEN_PID",    "WATCHDOG_USEC",
                                               "MAINPID",       "SYSTEMD_EXEC_PID", "WATCHDOG_PID"};
 
-bool is_passed_on(std::string_view name) { return std::ranges::find(kOwnVariables, name) == std::end(kOwnVariables); }
+bool is_passed_on(std::string_view name) { return !std::ranges::contains(kOwnVariables, name); }
 
 // Builds the request to the command service: the command, then its environment variables, each followed by a zero byte.
 std::string service_request(const ShellCommand &command) {

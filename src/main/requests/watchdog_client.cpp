@@ -333,7 +333,7 @@ void WatchdogClient::adopt_schedules(const ClusterState &agreed) {
         }
     }
     for (const Schedule &present : shared_.schedules()) {
-        if (std::ranges::find(wanted, present.id, &Schedule::id) == wanted.end()) {
+        if (!std::ranges::contains(wanted, present.id, &Schedule::id)) {
             shared_.withdraw_schedule(present);
         }
     }

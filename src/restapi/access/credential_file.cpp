@@ -47,7 +47,7 @@ std::string edited_text(const CredentialFile &before, CredentialEntries entries,
 } // namespace
 
 bool is_usable_credential(CredentialKind kind, const std::string &name, const std::string &entry) {
-    if (!is_credential_name(name) || entry.find('\n') != std::string::npos) {
+    if (!is_credential_name(name) || entry.contains('\n')) {
         return false;
     }
     const auto parsed = parse_credentials(name + ":" + entry, {});

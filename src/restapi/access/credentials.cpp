@@ -67,7 +67,7 @@ Result<std::vector<Credential>> parse_credentials(std::string_view text, const s
         if (!is_credential_name(name)) {
             return wrong("a name may contain only letters, digits and the characters . _ @ -");
         }
-        if (std::ranges::find(credentials, name, &Credential::name) != credentials.end()) {
+        if (std::ranges::contains(credentials, name, &Credential::name)) {
             return wrong("duplicate name");
         }
         credentials.push_back({.name = std::string(name),

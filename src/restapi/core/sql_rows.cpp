@@ -49,7 +49,7 @@ bool is_json_number(Oid type, std::string_view text) {
     case kOid: return is_exact_integer(text);
     case kFloat4:
     case kFloat8: return true;
-    case kNumeric: return text.find('.') == std::string_view::npos ? is_exact_integer(text) : is_exact_fraction(text);
+    case kNumeric: return !text.contains('.') ? is_exact_integer(text) : is_exact_fraction(text);
     default: return false;
     }
 }

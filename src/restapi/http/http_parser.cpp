@@ -15,8 +15,7 @@ constexpr size_t kChunkLineBytes = 256;
 bool is_token(std::string_view text) {
     static constexpr std::string_view kMarks = "!#$%&'*+-.^_`|~";
     return !text.empty() && std::ranges::all_of(text, [](char c) {
-        return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-               kMarks.find(c) != std::string_view::npos;
+        return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || kMarks.contains(c);
     });
 }
 
@@ -179,7 +178,7 @@ bool HttpParser::read_target(std::string_view target) {
             break;
         }
     }
-    if (!target.starts_with('/') || target.find('#') != std::string_view::npos) {
+    if (!target.starts_with('/') || target.contains('#')) {
         return false;
     }
     const size_t question = target.find('?');

@@ -58,11 +58,11 @@ bool is_cured(const StatementReport &statement, const StatementTally &tally) {
 // Notes what the statement relies on, so that no advice takes it away.
 void DatabaseTraffic::note_dependencies(const StatementReport &statement) {
     const std::string text = lower_case(statement.text);
-    asks_for_sequences |= text.find("currval") != std::string::npos || text.find("lastval") != std::string::npos;
+    asks_for_sequences |= text.contains("currval") || text.contains("lastval");
     bool may_write = !statement.is_query;
     for (const StatementTally &tally : statement.tallies) {
         // Only a user's function has a schema here. Builtins such as random() write no rows.
-        const bool only_builtins = !tally.detail.empty() && tally.detail.find('.') == std::string::npos;
+        const bool only_builtins = !tally.detail.empty() && !tally.detail.contains('.');
         may_write |= tally.name == "write" || tally.name == "locks" ||
                      (tally.name == "volatile function" && tally.cure.empty() && !only_builtins);
         if (tally.kind == Occurrence::probe && statement.count(Occurrence::pin) > 0) {
@@ -88,7 +88,7 @@ bool has_word(std::string_view text, std::string_view word) {
 
 // `signatures` is such as: public.f(integer, text) (used by a_view, a_function), public."G"()
 bool DatabaseTraffic::calls_in_write(std::string_view signatures) const {
-    while (signatures.find('(') != std::string_view::npos) {
+    while (signatures.contains('(')) {
         const std::string_view qualified = take_until(signatures, '(');
         if (constexpr std::string_view kUsedBy = "used by "; signatures.starts_with(kUsedBy)) {
             for (auto callers = take_until(signatures, ')').substr(kUsedBy.size()); !callers.empty();) {
@@ -101,7 +101,7 @@ bool DatabaseTraffic::calls_in_write(std::string_view signatures) const {
         std::string name = lower_case(qualified.substr(qualified.rfind('.') + 1));
         std::erase(name, '"');
         for (const char *opening : {"(", " (", "\"(", "\" ("}) {
-            if (writes.find(name + opening) != std::string::npos) {
+            if (writes.contains(name + opening)) {
                 return true;
             }
         }
@@ -228,7 +228,7 @@ std::optional<Advice> advise_reads(const AdviceFacts &facts, const DatabaseTraff
         "The standbys' share of the reads rises from {:.0f} % to about {:.0f} %, unless another reason applies too.",
         percent_of(traffic.standby_reads, traffic.reads),
         percent_of(traffic.standby_reads + advice.gain, traffic.reads));
-    if (advice.risk.find("bypass") == std::string::npos) {
+    if (!advice.risk.contains("bypass")) {
         advice.risk.append(advice.risk.empty() ? "" : " ")
             .append("A read on a standby can miss writes that bypass pgbalancer.");
     }
@@ -487,7 +487,7 @@ void advise_feedback(const AdviceFacts &facts, std::vector<Advice> &all) {
     std::vector<std::string> commands;
     for (const auto &[host, port] : facts.without_feedback) {
         addresses.push_back(host_and_port(host, port));
-        if (host.find('\'') == std::string::npos) {
+        if (!host.contains('\'')) {
             commands.push_back(fmt::format("psql -h '{}' -p {} -U postgres -c 'ALTER SYSTEM SET hot_standby_feedback = "
                                            "on' -c 'SELECT pg_reload_conf()'",
                                            host, port));

@@ -133,7 +133,7 @@ Reply post_key(ApiServer &api, ApiCall &call) {
         return file.error();
     }
     const std::vector<Credential> &keys = api.authenticator().keys();
-    if (std::ranges::find(keys, name, &Credential::name) != keys.end()) {
+    if (std::ranges::contains(keys, name, &Credential::name)) {
         return error_response(409, "exists", "an API key with this name already exists");
     }
     if (file->entries.contains(name)) {

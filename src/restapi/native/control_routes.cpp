@@ -310,7 +310,7 @@ Reply get_config(ApiServer &api, ApiCall &call) {
     for (const ParameterStatus &status : statuses) {
         const std::optional<std::string> configured = parameter_value(api.config(), status.name, viewer);
         const bool overruled = configured && *configured != status.value;
-        const bool waits = std::ranges::find(pending, status.name) != pending.end();
+        const bool waits = std::ranges::contains(pending, status.name);
         const ConfigSource source = overruled ? ConfigSource{Layer::override, "API"} : file.sources.of(status.name);
         Json parameter = Json::object({{"name", status.name},
                                        {"value", status.value},
@@ -360,7 +360,7 @@ Reply patch_config(ApiServer &api, ApiCall &call) {
             const std::vector<std::string> pending = changes_needing_restart(api.config(), *api.config_file().config);
             Json waiting = Json::array();
             for (const std::string &name : names) {
-                if (std::ranges::find(pending, name) != pending.end()) {
+                if (std::ranges::contains(pending, name)) {
                     waiting.add(name);
                 }
             }

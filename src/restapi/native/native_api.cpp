@@ -56,7 +56,7 @@ Json content(std::string_view types, const Json &schema) {
 }
 
 Json describe_responses(const ApiRoute &route) {
-    const bool is_json = route.response.find('/') == std::string_view::npos;
+    const bool is_json = !route.response.contains('/');
     Json responses = Json::object(
         {{"200", Json::object({{"description", route.summary},
                                {"content", is_json ? content("application/json", schema_named(route.response))

@@ -25,7 +25,7 @@ std::vector<StatementReport> distinct_statements(const SurveyResult &result) {
         if (key == StatementReport::kDatabases) {
             continue;
         }
-        const uint64_t cut_part = one.text.ends_with("...") || one.text.find(" [...]") != std::string::npos ? key : 0;
+        const uint64_t cut_part = one.text.ends_with("...") || one.text.contains(" [...]") ? key : 0;
         const auto [place, is_new] =
             places.try_emplace({one.database, one.user, one.application, one.text, cut_part}, all.size());
         if (is_new) {

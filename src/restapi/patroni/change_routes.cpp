@@ -176,7 +176,7 @@ std::optional<NodeRole> role_named(std::string_view name) {
 std::string read_conditions(const Json &object, BodyReader &body, RequestBody &request) {
     static constexpr std::string_view kKnown[] = {"schedule", "role", "postgres_version", "timeout", "restart_pending"};
     for (const char *name : object.names()) {
-        if (std::ranges::find(kKnown, std::string_view(name)) == std::end(kKnown)) {
+        if (!std::ranges::contains(kKnown, std::string_view(name))) {
             return std::string("Unknown filter for the scheduled restart: ") + name;
         }
     }

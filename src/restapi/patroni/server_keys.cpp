@@ -121,7 +121,7 @@ Json parameter_changes(const Json &document, const Json &request, const Config &
 Result<std::string> site_servers_in(const Json &document) {
     const std::string host_list = setting_text(document.at("standby_cluster.host"));
     const std::string port_list = setting_text(document.at("standby_cluster.port"));
-    const bool has_one_port = port_list.find(',') == std::string::npos;
+    const bool has_one_port = !port_list.contains(',');
     if (!has_one_port && std::ranges::count(host_list, ',') != std::ranges::count(port_list, ',')) {
         return Error{"the lists of hosts and ports differ in length"};
     }

@@ -404,7 +404,7 @@ bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
 bool CatalogFacts::has_fewer_tables_than(const CatalogSnapshot &newer) const {
     const auto has_grown = [](const TableSet &before, const TableSet &now) {
         const auto was_there = [&](TableKey key) {
-            return std::ranges::find(before.keys(), in_any_schema(key), in_any_schema) != before.keys().end();
+            return std::ranges::contains(before.keys(), in_any_schema(key), in_any_schema);
         };
         return !before.unknown() && (now.unknown() || !std::ranges::all_of(now.keys(), was_there));
     };
@@ -630,7 +630,7 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
 const StatementTables &CatalogFacts::tables_in_path(const Classification &what, const StatementTables &tables,
                                                     SearchPath path) const {
     if (!tables.depends_on_path || path.schemas.empty() ||
-        (path.user.empty() && std::ranges::find(path.schemas, kUserSchema) != path.schemas.end())) {
+        (path.user.empty() && std::ranges::contains(path.schemas, kUserSchema))) {
         return tables;
     }
     tables_in_snapshot(what, in_path_, path);
@@ -643,7 +643,7 @@ const StatementTables &CatalogFacts::tables_in_path(const Classification &what, 
 template <class Visit>
 bool CatalogFacts::for_each_relation(const std::string &name, SearchPath path, Visit visit) const {
     bool found = false;
-    for (const std::string &schema : name.find('.') == std::string::npos ? path.schemas : SearchPath().schemas) {
+    for (const std::string &schema : !name.contains('.') ? path.schemas : SearchPath().schemas) {
         qualified_.assign(schema == kUserSchema ? path.user : schema).append(1, '.').append(name);
         if (const CatalogUse *reading = find(snapshot_.relations, qualified_)) {
             visit(reading);

@@ -391,7 +391,7 @@ void CatalogGraph::add_stored_set_config(const CatalogRow &row) {
     std::string name = stored_setting_name(row.detail);
     if (name.empty()) {
         add_effects(vertex_of(row.object), kOpaque | kPinSession, "set_config");
-    } else if (name.find('.') != std::string::npos) {
+    } else if (name.contains('.')) {
         snapshot_.custom_settings.push_back(std::move(name));
     }
 }
@@ -399,7 +399,7 @@ void CatalogGraph::add_stored_set_config(const CatalogRow &row) {
 // Custom settings count as the same on all nodes, as in a function's text: a policy mostly reads the session's value.
 void CatalogGraph::add_stored_current_setting(const CatalogRow &row) {
     const std::string name = stored_setting_name(row.detail);
-    if (name.find('.') == std::string::npos && !is_same_on_all_nodes(name)) {
+    if (!name.contains('.') && !is_same_on_all_nodes(name)) {
         const Vertex vertex = vertex_of(row.object);
         snapshot_.uses[vertex].effects |= kNodeBound;
     }

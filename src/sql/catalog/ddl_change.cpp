@@ -192,7 +192,7 @@ bool DdlChangeReader::adds_to_writes(const PgQuery__Node *element) {
     if (is_kind(element, PG_QUERY__NODE__NODE_COLUMN_DEF)) {
         const PgQuery__ColumnDef &column = *element->column_def;
         const PgQuery__TypeName *type = column.type_name;
-        bool adds = type != nullptr && qualified_name({type->names, type->n_names}).find("serial") != std::string::npos;
+        bool adds = type != nullptr && qualified_name({type->names, type->n_names}).contains("serial");
         for (const PgQuery__Node *constraint : Nodes(column.constraints, column.n_constraints)) {
             adds |= adds_to_writes(constraint);
         }
@@ -243,7 +243,7 @@ void DdlChangeReader::alter_table(const PgQuery__AlterTableStmt &stmt) {
     bool writes_more = !code.functions.empty() || !code.operators.empty() || (code.effects & ~(kNow | kVolatile)) != 0;
     for (const PgQuery__Node *node : Nodes(stmt.cmds, stmt.n_cmds)) {
         const PgQuery__AlterTableCmd &command = *node->alter_table_cmd;
-        plain = plain && std::ranges::find(kPlainAlterations, command.subtype) != std::end(kPlainAlterations);
+        plain = plain && std::ranges::contains(kPlainAlterations, command.subtype);
         writes_more |= adds_to_writes(command.def);
         if (is_kind(command.def, PG_QUERY__NODE__NODE_PARTITION_CMD) ||
             is_kind(command.def, PG_QUERY__NODE__NODE_RANGE_VAR)) {
@@ -360,7 +360,7 @@ void DdlChangeReader::grant(const PgQuery__GrantStmt &stmt) {
 
 // A statement that calls a new function or operator by name counts as harmful until a snapshot lists that name.
 void DdlChangeReader::extension(std::string_view name) {
-    const bool is_plain = std::ranges::find(kPlainExtensions, name) != std::end(kPlainExtensions);
+    const bool is_plain = std::ranges::contains(kPlainExtensions, name);
     reaches(is_plain ? Reach::any_table : Reach::any_object);
     change_.hides_code |= !is_plain || name == "pg_trgm";
     if (name == "pg_trgm") {

@@ -83,11 +83,11 @@ constexpr std::string_view kObjectKinds[] = {"table",   "view",     "index",    
                                              "cast",    "operator", "aggregate", "extension", "schema"};
 
 bool is_listed(std::span<const std::string_view> list, std::string_view word) {
-    return std::ranges::find(list, word) != list.end();
+    return std::ranges::contains(list, word);
 }
 
 bool contains_any(std::string_view text, std::span<const std::string_view> parts) {
-    return std::ranges::any_of(parts, [text](std::string_view part) { return text.find(part) != std::string::npos; });
+    return std::ranges::any_of(parts, [text](std::string_view part) { return text.contains(part); });
 }
 
 // One character may stand before a command: the letter of an escape such as \n, or a byte of a parameter's length.
@@ -116,7 +116,7 @@ bool shows_setting_of_node(std::string_view text) {
         }
         const bool is_literal = tokens.next_tolerant().text.starts_with('\'');
         const std::string_view name = tokens.rest().substr(0, tokens.rest().find('\''));
-        if (!is_literal || (name.find('.') == std::string_view::npos && !is_same_on_all_nodes(name))) {
+        if (!is_literal || (!name.contains('.') && !is_same_on_all_nodes(name))) {
             return true;
         }
     }
@@ -184,7 +184,7 @@ FunctionEffects classify_compiled(const FunctionTraits &traits, std::string_view
 // Whether a function's own statements may leave state in the session. PostgreSQL lets a non-volatile function run only
 // queries, so its dynamic SQL counts only if its text has one of kSessionWords.
 bool leaves_state(const FunctionTraits &traits, const Classification &body, bool has_session_word) {
-    const bool sets_by_update = std::ranges::find(body.written, "pg_settings") != body.written.end();
+    const bool sets_by_update = std::ranges::contains(body.written, "pg_settings");
     return (body.effects & kOpaque) != 0 || sets_by_update || body.ddl_scope != DdlScope::none ||
            (body.uses_unnamed_tables && (traits.is_volatile || has_session_word));
 }
@@ -211,13 +211,13 @@ void judge_for_advice(const FunctionTraits &traits, std::string_view lowered,
     }
     // A function such as max(n) + 1 numbers new rows, so it must see those of the calling statement.
     static constexpr std::string_view kLastNumber[] = {"count", "limit", "max", "order"};
-    const bool numbers_rows = has_any(kLastNumber) && lowered.find('+') != std::string_view::npos;
+    const bool numbers_rows = has_any(kLastNumber) && lowered.contains('+');
     const bool is_random = std::ranges::count(words, "tablesample") > 0;
     verdict.only_reads = verdict.effects == kRunsCode && !numbers_rows && !is_random && !has_any(kNotInStable) &&
                          (routing_effects(traits, verdict.body, lowered, words) & ~kNow) == 0;
     verdict.is_unreadable = verdict.body.uses_unnamed_tables && (verdict.body.effects & kOpaque) == 0 &&
                             (verdict.effects & (kPinSession | kResetsInside)) == 0 && verdict.settings.sets.empty() &&
-                            !has_any(kTemporary) && lowered.find("'set ") == std::string_view::npos;
+                            !has_any(kTemporary) && !lowered.contains("'set ");
 }
 
 FunctionEffects classify_source(const FunctionTraits &traits, std::string_view text) {
@@ -236,7 +236,7 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     }
     const std::string_view code = source ? std::string_view(source->text) : text;
     // The end of a literal with \' depends on the caller's standard_conforming_strings, so the scan may be wrong.
-    body.effects |= traits.is_volatile && text.find("\\'") != std::string_view::npos ? kOpaque : kNoEffect;
+    body.effects |= traits.is_volatile && text.contains("\\'") ? kOpaque : kNoEffect;
     body.uses_unnamed_tables |= !traits.sql;
     const bool has_session_word = contains_any(lowered, kSessionWords);
     if (leaves_state(traits, body, has_session_word)) {

@@ -13,7 +13,7 @@ namespace {
 // A cast to another type may depend on the time, or run a user's function.
 bool is_plain_type(const PgQuery__TypeName &type) {
     constexpr std::string_view kTypes[] = {"text", "varchar", "name", "uuid", "int4", "int8", "json", "jsonb", "bool"};
-    return std::ranges::find(kTypes, string_of(type.names[type.n_names - 1])) != std::end(kTypes);
+    return std::ranges::contains(kTypes, string_of(type.names[type.n_names - 1]));
 }
 
 bool is_constant_argument(const PgQuery__Node *node) {

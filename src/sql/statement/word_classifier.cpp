@@ -467,9 +467,7 @@ std::optional<Classification> classify_query_words(std::string_view sql, LexRule
 }
 
 Classification with_optional_calls(Classification words) {
-    const auto is_call = [](const std::string &name) {
-        return name.starts_with("pg_") || name.find('.') != std::string::npos;
-    };
+    const auto is_call = [](const std::string &name) { return name.starts_with("pg_") || name.contains('.'); };
     const auto optional = std::stable_partition(words.functions.begin(), words.functions.end(), is_call);
     std::move(optional, words.functions.end(), std::back_inserter(words.builtins));
     words.functions.erase(optional, words.functions.end());

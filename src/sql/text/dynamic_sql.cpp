@@ -214,7 +214,7 @@ class BodyRewriter {
 
     // Adds each statement that is assigned to the variable. Fails if the body may set it in any other way.
     bool add_values_of(std::string_view variable) {
-        if (std::ranges::find(variables_, variable) != variables_.end()) {
+        if (std::ranges::contains(variables_, variable)) {
             return true;
         }
         variables_.push_back(variable);

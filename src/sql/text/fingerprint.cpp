@@ -463,7 +463,7 @@ ptrdiff_t size_of_plain_column(std::span<const TokenList::Token> tokens, const T
     }
     const size_t comma = is(last + 1, Kind::word, "as") && is_name(last + 2) ? last + 3 : last + 1;
     if (last == 0 || !is_name(last) || !is(comma, Kind::operation, ",") || tokens[last].text.size() > kLongestSqlName ||
-        tokens[last].text.find('"') != std::string_view::npos) {
+        tokens[last].text.contains('"')) {
         return 0;
     }
     column = &tokens[last];

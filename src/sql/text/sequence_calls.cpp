@@ -111,9 +111,8 @@ void SequenceValueSet::add(SequenceValueSet newer) {
 
 void SequenceValueSet::drop(const std::vector<uint32_t> &sequences) {
     last.reset();
-    std::erase_if(current, [&sequences](const SequenceValue &known) {
-        return std::ranges::find(sequences, known.sequence) != sequences.end();
-    });
+    std::erase_if(
+        current, [&sequences](const SequenceValue &known) { return std::ranges::contains(sequences, known.sequence); });
 }
 
 std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceValueSet &values, CallTime when) {

@@ -22,7 +22,7 @@ constexpr size_t kLongestCommand = 4096;
 constexpr size_t kLongCommands = 200; // later commands of a text get only kLongestSetInData
 constexpr size_t kLongestSetInData = 256;
 
-bool has_dot(std::string_view name) { return name.find('.') != std::string_view::npos; }
+bool has_dot(std::string_view name) { return name.contains('.'); }
 
 // Whether a text in quotes is a name, and not a format or the code between two literals.
 bool is_written_out(std::string_view name) {
@@ -87,7 +87,7 @@ bool take_parenthesis(TokenReader &tokens) { return tokens.take("(") || tokens.t
 
 ConstantArgument take_constant(TokenReader &tokens) {
     const std::string_view text = tokens.next().text;
-    if (text.starts_with('\'') && text.find('\'', 1) == text.size() - 1 && text.find('\\') == std::string_view::npos) {
+    if (text.starts_with('\'') && text.find('\'', 1) == text.size() - 1 && !text.contains('\\')) {
         return {.literal = text.substr(1, text.size() - 2)};
     }
     return {.literal = {}, .parameter = text.starts_with('$') ? number_or_zero<size_t>(text.substr(1)) : 0};
@@ -370,7 +370,7 @@ std::vector<std::string> custom_settings_in(const Classification &what, std::str
         names = SettingReader(text).set_targets;
     }
     for (const SettingChange &change : what.setting_changes) {
-        if (has_dot(change.name) && std::ranges::find(names, change.name) == names.end()) {
+        if (has_dot(change.name) && !std::ranges::contains(names, change.name)) {
             names.push_back(change.name);
         }
     }
@@ -485,8 +485,8 @@ bool is_replayable_set(const Classification &what, std::string_view text) {
             return false;
         }
     }
-    const bool is_custom = what.name.find('.') != std::string::npos;
-    return text.find('\\') == std::string_view::npos &&
+    const bool is_custom = what.name.contains('.');
+    return !text.contains('\\') &&
            std::ranges::all_of(is_custom ? what.name : text, [](unsigned char c) { return c < 0x80; });
 }
 

@@ -223,7 +223,7 @@ bool has_now_literal(std::string_view text) { return TokenReader(text).seek("'no
 
 bool may_have_literals(std::string_view text) {
     const auto is_dollar_quote = [](char first, char second) { return first == '$' && !is_digit(second); };
-    return text.find('\'') != std::string_view::npos || !has_safe_bytes(text, {.ascii_safe_encoding = false}) ||
+    return text.contains('\'') || !has_safe_bytes(text, {.ascii_safe_encoding = false}) ||
            std::ranges::adjacent_find(text, is_dollar_quote) != text.end();
 }
 

@@ -174,9 +174,8 @@ std::string masked_statement(std::string_view sql, size_t max_bytes) {
     }
     const bool is_long = sql.size() > kLongestRead; // not searched
     const std::string lower = is_long ? std::string() : lower_case(sql);
-    const bool sensitive = is_long || has_url_with_password(sql) || std::ranges::any_of(kWords, [&lower](auto word) {
-                               return lower.find(word) != std::string::npos;
-                           });
+    const bool sensitive = is_long || has_url_with_password(sql) ||
+                           std::ranges::any_of(kWords, [&lower](auto word) { return lower.contains(word); });
     return sensitive ? std::string(shown.substr(0, quote)).append(kMask) : std::string(shown);
 }
 

@@ -410,7 +410,7 @@ void PeerCall::on_end(const Error &why) {
         dial();
         return;
     }
-    const bool refused = why.message.find("alert") != std::string::npos; // as in OpenSSL's alert messages
+    const bool refused = why.message.contains("alert"); // as in OpenSSL's alert messages
     fail((refused ? credentials_.refused_text() : "the peer closed the connection during the handshake") +
              (why.message.empty() ? "" : fmt::format(" ({})", why.message)),
          refused);

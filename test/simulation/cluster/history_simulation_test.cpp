@@ -142,7 +142,7 @@ TEST(wrong_orders_of_steps_are_found) {
             assert_true(++plan.seed < first + 1000);
         }
         print_message("wrong order %d, seed %u: %s\n", static_cast<int>(order), plan.seed, violation.c_str());
-        assert_true(violation.find("lacks a commit") != std::string::npos);
+        assert_true(violation.contains("lacks a commit"));
         plan.wrong_order = none;
         assert_true(run_plan(plan, totals).empty());
     }

@@ -203,7 +203,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         ApiCall call;
         const RouteTable routes = health_routes();
         const Reply reply = find_route(routes, HttpMethod::get, "/api/v1/health").route->handler(api, call);
-        return reply->body.find("\"ok\"") != std::string::npos;
+        return reply->body.contains("\"ok\"");
     }
 
   private:

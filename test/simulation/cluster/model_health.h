@@ -165,7 +165,7 @@ class ModelHealth {
             seen.source.host.set(name_of_server(server.source));
             seen.source.port = 5432;
         }
-        const bool is_disconnected = server.setting(kConninfo).find("/disconnected-by-pgbalancer") != std::string::npos;
+        const bool is_disconnected = server.setting(kConninfo).contains("/disconnected-by-pgbalancer");
         store_answers(shared_, index, is_disconnected ? Answers{{"disconnected", "true"}} : Answers{});
         seen.replication = server.synchronous.needed > 0 ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
         if (!server.in_recovery && shared_.primary_node() == index) {

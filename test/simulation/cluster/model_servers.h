@@ -470,7 +470,7 @@ class Servers {
         Server &server = servers_[number];
         if (std::exchange(server.must_apply, false)) {
             const std::string host = conninfo_address(server.setting(kConninfo))->host;
-            const bool seeks_primary = server.setting(kConninfo).find("read-write") != std::string::npos;
+            const bool seeks_primary = server.setting(kConninfo).contains("read-write");
             const int source = !seeks_primary ? number_of_server(host) : host == server.hosts ? server.source : -1;
             server.hosts = seeks_primary ? host : "";
             server.receives = std::exchange(server.source, source) == source && server.receives;

@@ -137,10 +137,10 @@ class ModelWatchdog {
         }
         const bool is_applied = state_.apply(++index_, proposal->command);
         text_ = state_.text();
-        if (proposal->command.find("holders") != std::string::npos) {
+        if (proposal->command.contains("holders")) {
             promise_ = read_agreed(text_)->state.nodes.promise;
         }
-        if (proposal->command.find("parameters") != std::string::npos) {
+        if (proposal->command.contains("parameters")) {
             overrides_ = read_agreed(text_)->state.parameters;
         }
         return ProposedBody{.tag = proposal->tag,

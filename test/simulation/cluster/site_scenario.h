@@ -348,7 +348,7 @@ class SiteScenario final : private Scenario {
             const std::string said = round == 0 ? "" : answer_ + std::string(has_run ? last.message.view() : "");
             if (!recover_twin()) {
                 request(other_primary_ >= 0 ? OperationKind::follow : OperationKind::takeover,
-                        said.find("--force") != std::string::npos);
+                        said.contains("--force"));
             }
         }
         if (other_primary_ < 0) {

@@ -67,7 +67,7 @@ class Scenario {
           service_(configuration(), workers, clients_move) {
         service_.on_login = [this](const ServerProcess &process) { return check_login(process); };
         service_.work_ms = [this](const ServerProcess &process) {
-            if (process.received.find(process.node == 0 ? kWorkOnStandby : kWorkOnPrimary) != std::string::npos &&
+            if (process.received.contains(process.node == 0 ? kWorkOnStandby : kWorkOnPrimary) &&
                 (process.node != 0 || !may_lack_isolation(process))) {
                 report("a statement runs against its hint");
             }

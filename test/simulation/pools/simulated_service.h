@@ -225,7 +225,7 @@ class SimulatedService {
             if (is_login && !log_in(process)) {
                 return false;
             }
-            const auto has = [&](std::string_view text) { return process.received.find(text) != std::string::npos; };
+            const auto has = [&](std::string_view text) { return process.received.contains(text); };
             process.has_worked |= has(kWork);
             process.busy_until_ms = now_ms + (is_login ? login_ms : has(kWork) ? work_ms(process) : 0);
             process.listens = has("LISTEN news") || (process.listens && !has("UNLISTEN") && !has("DISCARD ALL"));

@@ -327,7 +327,7 @@ TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     world.run_for(kSecondUs);
     world[third].kill();
     const bool waits = world.run_for(10 * kSecondUs) && world[old].writes_to() < 0;
-    const bool says_why = world[old].view().hindrance.view().find("an old copy") != std::string_view::npos;
+    const bool says_why = world[old].view().hindrance.view().contains("an old copy");
     world[leader].kill();
     world[third].start();
     const bool elects = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);

@@ -291,7 +291,7 @@ class ModelEngine final : public Consensus {
         if (role_ != Role::candidate || message.trial != trial_ || message.term != disk_.term + (trial_ ? 1 : 0)) {
             return;
         }
-        if (std::ranges::find(yes_, message.from) == yes_.end()) {
+        if (!std::ranges::contains(yes_, message.from)) {
             yes_.push_back(message.from);
         }
         win_if_chosen();

@@ -261,5 +261,5 @@ TEST(the_only_voter_begins_a_new_term) {
     raft_fixture_close(&cluster);
     assert_true(is_ahead);
     assert_string_equal(truth.wrong.c_str(), "");
-    assert_true(state.find("instead") != std::string::npos);
+    assert_true(state.contains("instead"));
 }

@@ -62,7 +62,7 @@ std::string help_about(const std::vector<const char *> &words) {
 TEST(help_is_limited_to_its_topic) {
     const std::string nodes = help_about({"help", "nodes"}), promote = help_about({"help", "nodes", "promote"});
     const std::string option = help_about({"nodes", "promote", "2", "--help"});
-    const auto has = [](const std::string &text, const char *part) { return text.find(part) != std::string::npos; };
+    const auto has = [](const std::string &text, const char *part) { return text.contains(part); };
     assert_true(has(nodes, "nodes weight ID") && has(nodes, "--wait") && !has(nodes, "pool") &&
                 !has(nodes, "--follow"));
     assert_true(has(promote, "nodes promote ID") && !has(promote, "nodes weight") && !has(promote, "--seconds"));

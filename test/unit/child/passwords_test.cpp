@@ -133,7 +133,7 @@ TEST(all_errors_are_reported_without_secrets) {
                         "SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey> (write TEXT before a clear-text "
                         "password that begins like one)\n"
                         "pool_passwd:8: expected user:secret\n");
-    assert_true(errors.find("hush") == std::string::npos);
+    assert_true(!errors.contains("hush"));
 }
 
 TEST(a_file_cut_anywhere_never_gives_a_wrong_secret) {

@@ -229,7 +229,7 @@ TEST(custom_settings_are_asked_by_name) {
     const std::string plain = probe_query({.custom_settings = kNone});
     const std::vector<std::string> names = {"app.user", "x.it's\\"};
     const std::string asked = probe_query({.custom_settings = names});
-    const auto mentions = [&asked](std::string_view what) { return asked.find(what) != std::string::npos; };
+    const auto mentions = [&asked](std::string_view what) { return asked.contains(what); };
     assert_true(asked.starts_with(plain));
     assert_true(mentions("unnest(ARRAY['app.user', E'x.it''s\\\\'])"));
 }

@@ -110,7 +110,7 @@ TEST(the_sequence_of_lastval_is_restored_last) {
 
 TEST(no_sequence_is_touched_for_lastval) {
     const std::string sql = restore_sequences_query(kKnown, SequenceReads::last, false);
-    assert_true(sql.find("16390") == std::string::npos && sql.find("ALTER SEQUENCE") == std::string::npos);
+    assert_true(!sql.contains("16390") && !sql.contains("ALTER SEQUENCE"));
 }
 
 TEST(only_the_latest_values_are_restored) {
@@ -119,7 +119,7 @@ TEST(only_the_latest_values_are_restored) {
         many.current.push_back({.sequence = sequence, .value = 1});
     }
     const std::string sql = restore_sequences_query(many, SequenceReads::any, false);
-    assert_true(sql.find("(20899::") == std::string::npos && sql.find("(20900::") != std::string::npos);
+    assert_true(!sql.contains("(20899::") && sql.contains("(20900::"));
 }
 
 TEST(the_result_of_a_restore_is_parsed) {

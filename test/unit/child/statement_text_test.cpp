@@ -62,7 +62,7 @@ TEST(custom_settings_are_found) {
             got += name + " ";
         }
         for (const SetConfigCall &call : set_config_calls(text)) {
-            got += call.name.find('.') != std::string::npos ? call.name + " " : "";
+            got += call.name.contains('.') ? call.name + " " : "";
         }
         if (got != expected) {
             fail_msg("%s", text);

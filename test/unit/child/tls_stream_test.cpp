@@ -209,7 +209,7 @@ TEST(close_notify_is_sent_at_once) {
 
 // ---- KernelTls ----
 
-bool contains(const std::string &text, const char *part) { return text.find(part) != std::string::npos; }
+bool contains(const std::string &text, const char *part) { return text.contains(part); }
 
 // OpenSSL_version_num() is 0xMNN00PP0.
 TEST(kernel_tls_needs_a_recent_openssl_and_the_module) {

@@ -71,10 +71,7 @@ TEST(a_client_may_send_what_postgresql_takes) {
     const std::string_view small = "CDEHSXcf";
     for (int type = 0; type < 256; type++) {
         const char c = static_cast<char>(type);
-        const uint32_t limit = c == '\0'                                 ? 0
-                               : large.find(c) != std::string_view::npos ? 0x3ffffffe
-                               : small.find(c) != std::string_view::npos ? 10000
-                                                                         : 0;
+        const uint32_t limit = c == '\0' ? 0 : large.contains(c) ? 0x3ffffffe : small.contains(c) ? 10000 : 0;
         for (const uint32_t length :
              {0U, 3U, 4U, 9999U, 10000U, 10001U, 0x3ffffffeU, 0x3fffffffU, 0x7fffffffU, 0x80000000U, 0xffffffffU}) {
             const FrontendCheck expected = limit == 0                       ? FrontendCheck::bad_type

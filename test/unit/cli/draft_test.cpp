@@ -29,7 +29,7 @@ std::string drafted(const std::string &text, const std::vector<ServerInfo> &memb
     return result ? *result : result.error().message;
 }
 
-bool has(const std::string &text, const char *part) { return text.find(part) != std::string::npos; }
+bool has(const std::string &text, const char *part) { return text.contains(part); }
 
 TEST(existing_settings_stay_in_place) {
     const std::string by_hand = "# mine\nbackend_hostname1 = db2 # the second\nbackend_weight1=0.5\nport = 6432";

@@ -71,7 +71,7 @@ struct Scene {
     }
 };
 
-bool has(const std::string &text, std::string_view part) { return text.find(part) != std::string::npos; }
+bool has(const std::string &text, std::string_view part) { return text.contains(part); }
 
 } // namespace
 

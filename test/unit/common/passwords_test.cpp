@@ -169,7 +169,7 @@ TEST(a_truncated_verifier_is_refused_without_quoting_it) {
     for (size_t size = sizeof "SCRAM-SHA-256$" - 1; size < verifier.size(); size++) {
         const std::string got = shown(verifier.substr(0, size));
         refused += got.starts_with("error ") ? 1 : 0;
-        quoted += got.find("zUxL") != std::string::npos || got.find("3C41") != std::string::npos ? 1 : 0;
+        quoted += got.contains("zUxL") || got.contains("3C41") ? 1 : 0;
     }
     assert_int_equal(refused, verifier.size() - (sizeof "SCRAM-SHA-256$" - 1));
     assert_int_equal(quoted, 0);

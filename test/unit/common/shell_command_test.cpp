@@ -105,7 +105,7 @@ TEST(unfinished_text_is_left_to_the_shell) {
             command += kPieces[random() % std::size(kPieces)];
         }
         const std::string text = expand_placeholders(command, placeholders).text;
-        if (text.find('\0') != std::string::npos || text.find("secret") != std::string::npos) {
+        if (text.contains('\0') || text.contains("secret")) {
             fail_msg("%s", command.c_str());
         }
     }

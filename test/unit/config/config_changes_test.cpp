@@ -274,7 +274,7 @@ TEST(all_values_are_described) {
     bool consistent = true, secret_shown = false;
     for (const ParameterStatus &status : statuses) {
         consistent &= parameter_value(config, status.name) == status.value && !status.help.empty();
-        secret_shown |= status.value.find("secret") != std::string::npos;
+        secret_shown |= status.value.contains("secret");
     }
     const auto first_node = std::ranges::find(statuses, "backend_hostname0", &ParameterStatus::name);
     const auto other_node = std::ranges::find(statuses, "backend_hostname3", &ParameterStatus::name);

@@ -261,7 +261,7 @@ TEST(conflicting_parameters_are_reported) {
         const std::string problems = problems_of(load);
         const bool loaded = load.config.has_value();
         assert_string_equal(problems.c_str(), expected);
-        assert_int_equal(loaded, problems.find("error") == std::string::npos);
+        assert_int_equal(loaded, !problems.contains("error"));
     }
 }
 

@@ -53,7 +53,7 @@ TEST(lines_are_not_too_long_and_have_no_space_at_the_end) {
     const std::string both = printed(print_sample) + printed(print_manual);
     for (std::string_view rest = both; !rest.empty();) {
         const std::string_view line = take_until(rest, '\n');
-        const bool whole = line.find("SELECT ") != std::string_view::npos; // a value that is a statement
+        const bool whole = line.contains("SELECT "); // a value that is a statement
         if ((line.size() > 180 && !whole) || line.ends_with(' ')) {
             fail_msg("%s", std::string(line).c_str());
         }
@@ -69,8 +69,8 @@ TEST(the_sample_begins_with_what_most_users_need) {
         settings += line.size() > 1 && !line.starts_with("# ") ? 1 : 0;
     }
     assert_in_range(settings, 15, 25);
-    assert_true(first.find("\nbackend_hostname0 = ") != std::string::npos);
-    assert_true(first.find("\n#pool_passwd = ") != std::string::npos);
+    assert_true(first.contains("\nbackend_hostname0 = "));
+    assert_true(first.contains("\n#pool_passwd = "));
 }
 
 TEST(the_manual_has_every_parameter_in_its_section) {

@@ -135,7 +135,7 @@ TEST(a_syntax_error_ends_reading) {
     for (const char *text : {"port: 1\nmax_pool: [1\n", "port: 1\nmax_pool: 2\n\tb: 3\n",
                              "port: 1\nlisten_addresses: *\n", "port: 1\nb: \"x\n", "port: 1\nb: %x\n"}) {
         const Reading reading = read_with(read_yaml, text);
-        const bool reported = reading.problems.find("not valid YAML: ") != std::string::npos;
+        const bool reported = reading.problems.contains("not valid YAML: ");
         const bool before_is_kept = reading.settings.starts_with("1 port=<1>\n");
         assert_false(reading.complete);
         assert_true(reported);
@@ -158,7 +158,7 @@ TEST(deep_nesting_ends_reading) {
     }
     for (const std::string &text : {"a: " + std::string(200'000, '['), "a: " + std::string(100'000, '{'), block}) {
         const Reading reading = read_with(read_yaml, text);
-        const bool reported = reading.problems.find(" nested too deeply\n") != std::string::npos;
+        const bool reported = reading.problems.contains(" nested too deeply\n");
         assert_false(reading.complete);
         assert_true(reported);
     }

@@ -178,7 +178,7 @@ TEST(a_build_without_watchdog_refuses_use_watchdog) {
     const TempDirectory directory;
     const ConfigLoad load =
         load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n")));
-    assert_true(problems_of(load).find("this build has no watchdog") != std::string::npos);
+    assert_true(problems_of(load).contains("this build has no watchdog"));
     assert_false(load.config.has_value());
 }
 
@@ -232,8 +232,7 @@ TEST(overrides_cannot_set_the_own_number) {
     directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));
     const std::string problems = problems_of(load);
-    const bool found =
-        problems.find("pgbalancer_node_id can only be changed in the configuration file") != std::string::npos;
+    const bool found = problems.contains("pgbalancer_node_id can only be changed in the configuration file");
     assert_true(found);
     assert_false(load.config.has_value());
 }

@@ -27,7 +27,7 @@ TEST(restart_conditions_are_checked) {
     };
     for (size_t i = 0; i < std::size(cases); i++) {
         const std::string unmet = unmet_condition(cases[i].conditions, cases[i].server);
-        if (unmet.empty() != cases[i].unmet.empty() || unmet.find(cases[i].unmet) == std::string::npos) {
+        if (unmet.empty() != cases[i].unmet.empty() || !unmet.contains(cases[i].unmet)) {
             fail_msg("case %zu: %s", i, unmet.c_str());
         }
     }

@@ -29,7 +29,7 @@ OtherServer other_server(const char *host, OtherState state, uint32_t timeline =
 }
 
 void expect_site_obstacle(const char *what, const std::string &why, const char *words) {
-    if (why.find(words) == std::string::npos || why.empty() != (*words == '\0')) {
+    if (!why.contains(words) || why.empty() != (*words == '\0')) {
         fail_msg("%s: \"%s\"", what, why.c_str());
     }
 }

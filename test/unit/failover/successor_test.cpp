@@ -72,7 +72,7 @@ void check_successions(const std::vector<SuccessionCase> &cases) {
         const Succession result = decide_succession(c.nodes, c.rules);
         const std::string text = result.successor < 0 ? result.obstacle : result.find(result.successor)->reason;
         const bool explained = std::ranges::none_of(result.nodes, [](const Assessment &a) { return a.reason.empty(); });
-        if (result.successor != c.successor || text.find(c.text) == std::string::npos || !explained) {
+        if (result.successor != c.successor || !text.contains(c.text) || !explained) {
             fail_msg("%s: %d, \"%s\"%s", c.what, result.successor, text.c_str(),
                      explained ? "" : ", and nothing is said of some");
         }

@@ -56,7 +56,7 @@ TEST(a_refusal_ends_when_it_is_corrected) {
     const NodeLogins corrected = f.result();
     assert_true(refused.of(LoginPurpose::health).state == LoginVerdict::accepted);
     assert_true(refused.of(LoginPurpose::operations).state == LoginVerdict::refused);
-    assert_true(refused.of(LoginPurpose::operations).error.view().find("password") != std::string_view::npos);
+    assert_true(refused.of(LoginPurpose::operations).error.view().contains("password"));
     assert_int_equal(refused.status_monotonic_us, 0);
     assert_true(corrected.of(LoginPurpose::operations).state == LoginVerdict::accepted);
     assert_true(corrected.of(LoginPurpose::operations).error.view().empty());

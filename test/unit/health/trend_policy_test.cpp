@@ -85,7 +85,7 @@ TEST(a_statement_is_named_if_it_differs_from_its_past) {
     int wrong = 0;
     for (const auto &one : cases) {
         const std::string said = said_after(one.first);
-        if (one.second.empty() ? !said.empty() : said.find(one.second) == std::string::npos) {
+        if (one.second.empty() ? !said.empty() : !said.contains(one.second)) {
             fprintf(stderr, "case %td: \"%s\"\n", &one - cases, said.c_str());
             wrong++;
         }

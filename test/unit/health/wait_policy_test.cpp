@@ -157,10 +157,9 @@ TEST(each_state_has_its_cause_and_command) {
         FullPool pool;
         one.plant(pool);
         const WaitExplanation why = pool.explain();
-        const bool names_nothing = why.hint.view().find("shop") == std::string_view::npos &&
-                                   why.hint.view().find("session 1") == std::string_view::npos;
+        const bool names_nothing = !why.hint.view().contains("shop") && !why.hint.view().contains("session 1");
         const std::string text = std::string(why.sentence.view()).append(why.advice.view());
-        if (text.find(one.words) == std::string::npos || why.cause != one.cause || why.command.view() != one.command ||
+        if (!text.contains(one.words) || why.cause != one.cause || why.command.view() != one.command ||
             !names_nothing) {
             fprintf(stderr, "%s: %s / %s / %s\n", one.name, why.sentence.bytes, why.hint.bytes, why.command.bytes);
             wrong++;
@@ -198,7 +197,7 @@ TEST(errors_are_named_if_they_are_the_rule_or_the_fault_of_the_server) {
                                          .transactions = transactions,
                                          .errors = errors,
                                          .latest = {"25P02", "25P02", code}});
-        return why && why->sentence.view().find(code) != std::string_view::npos;
+        return why && why->sentence.view().contains(code);
     };
     assert_true(names(60, 100, 100, "42P01") && names(100, 300, 100, "23505") && names(3, 9000, 9000, "53100"));
     assert_false(names(9, 9, 9, "42601") || names(40, 100, 100, "23505") || names(1, 1, 1, "53100"));

@@ -91,7 +91,7 @@ TEST(one_process_holds_a_lock_file) {
     const auto refused = LockFile::acquire(path, 0644);
     const auto owner = find_owner(path);
     const pid_t found = owner && *owner ? **owner : 0;
-    const bool names_it = !refused && refused.error().message.find(std::to_string(holder.pid())) != std::string::npos;
+    const bool names_it = !refused && refused.error().message.contains(std::to_string(holder.pid()));
     assert_true(holder.done());
     assert_true(names_it);
     assert_int_equal(found, holder.pid());
@@ -189,7 +189,7 @@ TEST(a_dead_owners_files_are_removed_unless_taken_over) {
 
 TEST(a_lock_error_names_the_file) {
     const auto lock = LockFile::acquire("/nowhere/at/all/pid", 0644);
-    const bool refused = !lock && lock.error().message.find("/nowhere/at/all/pid") != std::string::npos;
+    const bool refused = !lock && lock.error().message.contains("/nowhere/at/all/pid");
     assert_true(refused);
 }
 
@@ -445,7 +445,7 @@ TEST(a_listen_error_names_its_cause) {
         {group, "no-such-group"},
     };
     for (const auto &[config, named] : cases) {
-        assert_true(error_of(config).find(named) != std::string::npos);
+        assert_true(error_of(config).contains(named));
     }
     const bool left = !std::filesystem::is_empty(directory.path());
     assert_false(left);

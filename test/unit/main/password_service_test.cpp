@@ -18,7 +18,7 @@ TEST(names_are_no_part_of_the_command) {
     const Case cases[] = {{"token", 0}, {"token --user %u", 1}, {"t %u%u %h:%p/%d", 4}, {"date +%%s %x 5%", 0}};
     for (const Case &c : cases) {
         const ShellCommand command = password_command_for(c.command, question);
-        assert_true(command.text.find(question.user) == std::string::npos);
+        assert_true(!command.text.contains(question.user));
         assert_int_equal(command.environment.size(), c.variables);
     }
     const ShellCommand command = password_command_for("%p %u", question);

@@ -135,7 +135,7 @@ struct LogLines {
         std::ifstream file(path);
         int lines = 0;
         for (std::string line; std::getline(file, line);) {
-            lines += line.find(words) != std::string::npos ? 1 : 0;
+            lines += line.contains(words) ? 1 : 0;
         }
         return lines;
     }

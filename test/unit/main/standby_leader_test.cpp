@@ -153,7 +153,7 @@ TEST(the_state_file_tells_a_standby_leader_from_a_primary) {
     state.nodes.history.followed_site = site_key(config);
     const AcceptedHistory of_a_leader = read_state(write_state(state))->nodes.history;
     const bool knows_primary = has_known_primary(read_state(of_a_primary)->nodes.history, 0);
-    assert_true(knows_primary && of_a_primary.find("site") == std::string::npos);
+    assert_true(knows_primary && !of_a_primary.contains("site"));
     assert_true(of_a_leader == state.nodes.history && of_a_leader.followed_site != 0);
     assert_false(has_known_primary(of_a_leader, 0));
 }

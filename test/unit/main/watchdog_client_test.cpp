@@ -14,7 +14,7 @@ struct Instance {
     int tries = 0;
     AgreedParameters parameters{[this](const std::string &lines) -> Status {
         tries++;
-        if (!missing.empty() && lines.find(missing) != std::string::npos) {
+        if (!missing.empty() && lines.contains(missing)) {
             return Error{"ssl_cert: no such file"};
         }
         file = merge_overrides(file, lines);
@@ -26,7 +26,7 @@ struct Instance {
         (void)log_configure({.file = {}, .level = LogLevel::fatal});
         parameters.note("");
     }
-    bool has(std::string_view line) const { return file.find(line) != std::string::npos; }
+    bool has(std::string_view line) const { return file.contains(line); }
 };
 
 const std::string kAgreed = merge_overrides("", "port = 1\nssl_cert = 'there'\n");

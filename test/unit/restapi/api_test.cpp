@@ -44,7 +44,7 @@ TEST(invalid_utf8_is_replaced) {
 
 TEST(a_json_error_gives_its_position) {
     const auto broken = parse_body("{\"a\": }");
-    assert_true(!broken && broken.error().message.find("line 1, column 7") != std::string::npos);
+    assert_true(!broken && broken.error().message.contains("line 1, column 7"));
     assert_false(parse_body("{\"a\":1,\"a\":2}") || parse_body(std::string(100000, '[')) || parse_body("1"));
 }
 
@@ -224,13 +224,13 @@ TEST(the_dashboard_has_all_files_it_names) {
             fail_msg("%s", modules[i].c_str());
         }
         for (const std::string &name : between(file->content, "from './", '\'')) {
-            if (std::ranges::find(modules, name) == modules.end()) {
+            if (!std::ranges::contains(modules, name)) {
                 modules.push_back(name);
             }
         }
         // Data becomes text, never markup, and nothing is loaded from outside.
         for (const char *word : {"innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "https:"}) {
-            if (file->content.find(word) != std::string_view::npos) {
+            if (file->content.contains(word)) {
                 fail_msg("%s in %s", word, modules[i].c_str());
             }
         }

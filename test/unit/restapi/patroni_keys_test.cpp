@@ -111,5 +111,5 @@ TEST(warnings_stay_within_their_headers) {
     assert_string_equal(one.headers[0].second.c_str(), R"(299 - "a\r\n\"b\"")");
     const HttpResponse many = with_warnings({}, std::vector<std::string>(1000, std::string(1000, 'x')));
     assert_in_range(format_head(many, false, 0).size(), 2000, 4096);
-    assert_true(many.headers.back().second.find("more warnings") != std::string::npos);
+    assert_true(many.headers.back().second.contains("more warnings"));
 }

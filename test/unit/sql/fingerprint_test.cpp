@@ -166,11 +166,11 @@ TEST(random_texts_are_cut_as_postgres_cuts_them) {
         const size_t count = 1 + random() % 12;
         for (size_t k = 0; k < count; ++k) {
             const std::string_view fragment = fragments[random() % std::size(fragments)];
-            if (fragment.find(i % 2 == 0 ? "--" : "'") == std::string_view::npos) {
+            if (!fragment.contains(i % 2 == 0 ? "--" : "'")) {
                 sql += fragment;
             }
         }
-        const bool is_too_new = PG_VERSION_NUM < 160000 && sql.find("0x1") != std::string::npos;
+        const bool is_too_new = PG_VERSION_NUM < 160000 && sql.contains("0x1");
         const int verdict = is_too_new ? 0 : compare_with_postgres(sql);
         agreed += verdict > 0 ? 1 : 0;
         contradicted += verdict < 0 ? 1 : 0;

@@ -64,7 +64,7 @@ TEST(an_outline_has_the_one_part_that_differs) {
                         ? classify_words(outline.text, {}).relations ==
                               classify_words(begin + few + other + few + end, {}).relations
                         : describe(found) == expected);
-        assert_true(outline.text.find(other) != std::string::npos);
+        assert_true(outline.text.contains(other));
     }
 }
 

@@ -290,7 +290,7 @@ TEST(a_caller_without_a_certificate_is_refused) {
     TlsSession called = (*credentials)->answer();
     const std::string failure = shake_hands(caller, called);
     const std::string checked = verdict(config, called);
-    assert_true(failure.find("peer did not return a certificate") != std::string::npos);
+    assert_true(failure.contains("peer did not return a certificate"));
     assert_string_equal(checked.c_str(), "the peer sent no certificate");
 }
 

@@ -81,7 +81,7 @@ TEST(two_with_the_same_number_do_not_take_turns) {
 size_t refusals(const Peer &peer, std::string_view what) {
     size_t count = 0;
     for (const auto &[text, times] : peer.refusals) {
-        count += text.find(what) != std::string::npos ? times : 0;
+        count += text.contains(what) ? times : 0;
     }
     return count;
 }

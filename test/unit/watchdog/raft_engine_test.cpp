@@ -423,9 +423,9 @@ TEST(a_directory_that_cannot_be_used_is_an_error) {
     assert_true(founded);
     assert_true(missing.ends_with("No such file or directory"));
     assert_true(used.ends_with("another process is using this directory"));
-    assert_true(not_writable.find("\"/proc\"") != std::string::npos);
+    assert_true(not_writable.contains("\"/proc\""));
     assert_true(again);
-    assert_true(damaged.find("0000") != std::string::npos);
+    assert_true(damaged.contains("0000"));
     assert_string_equal(damaged.c_str(), still_damaged.c_str());
 }
 

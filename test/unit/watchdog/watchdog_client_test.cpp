@@ -207,7 +207,7 @@ TEST(parameters_that_are_impossible_here_stay_agreed) {
         proposed += proposal;
     }
     assert_int_equal(here.changes.size(), 1); // not tried again and again
-    assert_true(proposed.find("\"parameters\"") == std::string::npos);
+    assert_true(!proposed.contains("\"parameters\""));
 }
 
 TEST(the_leader_proposes_its_changes) {
@@ -497,7 +497,7 @@ TEST(a_change_during_a_proposal_is_proposed_next) {
     leader.commit();
     const bool second = leader.commit();
     assert_int_equal(under_way, 1);
-    assert_true(second && leader.agreed.text().find("\"since_us\":5") != std::string::npos);
+    assert_true(second && leader.agreed.text().contains("\"since_us\":5"));
 }
 
 TEST(a_new_leader_first_adopts_the_agreed_state) {

@@ -56,9 +56,9 @@ SCENE_TEST(pooler_settings_move_with_their_client) {
     harness.settle();
     const std::string at_start = value(harness, client, "SHOW pgbalancer.max_wait");
     expect(handed_over, "it has gone");
-    expect(ticket.find(kTicket) != std::string::npos, "the ticket is there");
-    expect(wait.find("900") != std::string::npos, "so is what was set");
-    expect(at_start.find("700") != std::string::npos, "and what it started with");
+    expect(ticket.contains(kTicket), "the ticket is there");
+    expect(wait.contains("900"), "so is what was set");
+    expect(at_start.contains("700"), "and what it started with");
 }
 
 SCENE_TEST(pooler_settings_reach_no_server) {

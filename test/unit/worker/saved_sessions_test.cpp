@@ -38,14 +38,14 @@ std::string answer_after(const std::string &state) {
 }
 
 TEST(a_session_of_version_1_has_its_setting_and_its_statement) {
-    assert_true(answer_after(first_version()).find("saved") != std::string::npos);
+    assert_true(answer_after(first_version()).contains("saved"));
 }
 
 TEST(fields_of_a_later_program_are_skipped) {
     StateArchive later(StateArchive::Scope::upgrade);
     later.value(1000, -5);
     later.record(1001, [&] { later.text(1, "unknown"); });
-    assert_true(answer_after(first_version() + later.written()).find("saved") != std::string::npos);
+    assert_true(answer_after(first_version() + later.written()).contains("saved"));
 }
 
 TEST(an_unknown_version_and_a_cut_state_are_refused) {
