@@ -60,12 +60,8 @@ CLANG_TIDY := $(or $(CLANG_TIDY),$(call first_program,clang-tidy-22 clang-tidy))
 CMOCKA_LIBS := $(or $(CMOCKA_LIBS),$(shell pkg-config --libs cmocka 2>/dev/null))
 endif
 
-# The builds for make check and make demo have no optimization, which halves their time. clang saves another third. The demo does not
-# install clang.
+# The builds for make check and make demo have no optimization, which halves their time.
 is_quick := $(filter build/quick%,$(BUILD))
-ifeq ($(BUILD) $(PACKAGE_TARNAME),build/quick pgbalancer)
-CXX := $(or $(CLANGXX),$(CXX))
-endif
 # Where page faults are slow, as in some virtual machines, compilers and linters gain up to a fifth from huge pages.
 huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 # make check-world and make check-long build with optimization, and with the assertions that an optimized build otherwise lacks.

@@ -12,7 +12,7 @@ AREA ?=
 
 # --- Checks of the source ---
 
-.PHONY: format format-check lint lint-changed check-layers tidy check-syntax generate check-generated
+.PHONY: format format-check lint lint-changed check-layers tidy generate check-generated
 format:
 	scripts/format apply
 # format-check also runs the linters. Neither needs a build.
@@ -26,16 +26,12 @@ check-layers:
 
 lint-changed:
 	@$(huge_pages) scripts/lint-changed "$(CLANG_TIDY)" $(clang_flags) $(source_flags)
-# tidy and check-syntax read each top folder as one unit. After a change in src, they read all of them again.
-checked_units := $(if $(filter tidy check-syntax,$(MAKECMDGOALS)),$(call units,build/tidy,0) $(MAINS))
+# tidy reads each top folder as one unit. After a change in src, it reads all of them again.
+checked_units := $(if $(filter tidy,$(MAKECMDGOALS)),$(call units,build/tidy,0) $(MAINS))
 checked_files := $(SOURCES) $(wildcard src/*/*.h src/*/*/*.h) build/config.mk
 tidy: $(checked_units:%=build/tidy/%.ok)
 build/tidy/%.ok: % $(checked_files) .clang-tidy
 	$(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -iquote . $(clang_flags) $(source_flags) && touch $@
-# The compiler of a plain `make` reads the source, but generates no code. Warnings of its later passes need a real build.
-check-syntax: $(checked_units:%=build/tidy/%.parsed)
-build/tidy/%.parsed: % $(checked_files)
-	$(call say,SYNTAX,$<)mkdir -p $(@D) && $(compile) -iquote . -fsyntax-only $< && touch $@
 
 # The parameter table in src/config is the only place where parameters are written down.
 generate: $(BUILD)/bin/pgbalancer
