@@ -28,6 +28,10 @@ sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=
 assertions := $(if $(SANITIZE)$(is_world),-DPGBALANCER_ASSERTIONS)
 # Warnings differ between compiler releases, so they are errors only with g++ 16 and clang 22.
 strict := $(if $(filter 16 16.% 22.%,$(shell $(CXX) -dumpversion)),-Werror)
+# The optimizer's warnings depend on the flags and the processor, and are often false. They must not stop a user's build.
+# free-nonheap-object is off, because g++ 16 reports it for a plain list of strings in braces.
+optimizer_warnings := maybe-uninitialized array-bounds dangling-pointer stringop-overflow stringop-overread
+strict += $(if $(findstring clang,$(CXX)),,$(optimizer_warnings:%=-Wno-error=%) -Wno-free-nonheap-object)
 # With a sanitizer, g++ wrongly warns of uninitialized variables. The plain build shows the real warnings.
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
 # clang and clang-tidy use the C++ library of the g++ that configure has chosen.

@@ -60,9 +60,10 @@ std::string configured_login(const ExistingConfig &existing) {
         hosts += (hosts.empty() ? "" : ",") + backend.hostname;
         ports += (ports.empty() ? "" : ",") + std::to_string(backend.port);
     }
-    return hosts.empty() || user.empty()
-               ? std::string()
-               : format_conninfo({{"host", hosts}, {"port", ports}, {"user", user}, {"password", password}});
+    if (hosts.empty() || user.empty()) {
+        return {};
+    }
+    return format_conninfo({{"host", hosts}, {"port", ports}, {"user", user}, {"password", password}});
 }
 
 class InitCommand {

@@ -38,8 +38,8 @@ struct ConsoleCall {
     }
 
     // -- Asking. If the same step asks the workers again, the console first waits for a moment.
-    void ask_workers(const SurveyQuestion &what, ConsoleStep then) {
-        question = what;
+    void ask_workers(SurveyQuestion what, ConsoleStep then) {
+        question = std::move(what);
         next = then;
     }
     void ask_supervisor(RequestKind kind, ConsoleStep then) {

@@ -93,13 +93,14 @@ int64_t last_leaderless_time(int self, const PerPeer<UnboundPeriod> &peers) {
 
 int64_t others_lead_ended(Voters voters, int64_t elected_us, const PerPeer<int64_t> &released) {
     PerPeer<int64_t> times{};
+    times.fill(INT64_MAX);
     size_t count = 0;
     for (int i = 0; i < kPeerNumbers; i++) {
         if ((voters & voter(i)) != 0) {
             times[count++] = released[i];
         }
     }
-    std::sort(times.begin(), times.begin() + count);
+    std::ranges::sort(times);
     return count == 0 ? elected_us : std::min(elected_us, times[static_cast<size_t>(majority_of(voters)) - 1]);
 }
 
