@@ -17,10 +17,6 @@ def available() -> bool:
     return shutil.which("node") is not None and shutil.which("npm") is not None
 
 
-def version() -> tuple[int, ...]:
-    return tuple(map(int, subprocess.check_output(["node", "--version"], text=True).lstrip("v").split(".")[:2]))
-
-
 def install(packages: dict) -> None:
     _DIRECTORY.mkdir(parents=True, exist_ok=True)
     with open(_DIRECTORY / ".lock", "w") as lock:

@@ -13,10 +13,8 @@ from support.waiting import await_condition
 pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.skipif(not node.available(), reason="node or npm is not installed")]
 
 
-@pytest.mark.parametrize("queue, version", [("pg-boss", "12.40"), ("graphile-worker", "0.16")])
+@pytest.mark.parametrize("queue, version", [("pg-boss", "12.45"), ("graphile-worker", "0.18")])
 def test_fifty_workers_on_a_pool_of_eight_across_a_failover(moving, guard, queue, version):
-    if queue == "pg-boss" and node.version() < (20, 19):
-        pytest.skip("this node cannot require() an ES module")
     node.install({queue: version})
     moving.primary.query("GRANT CREATE ON DATABASE postgres TO app")
     balancer = guard(default_pool_size=8)
