@@ -1,6 +1,7 @@
 """Runs JavaScript against npm's `pg` and `knex`, installed once under build/node."""
 
 import fcntl
+import json
 import os
 import shutil
 import subprocess
@@ -17,11 +18,17 @@ def available() -> bool:
     return shutil.which("node") is not None and shutil.which("npm") is not None
 
 
+def _is_installed(name: str, version) -> bool:
+    """`version` is the beginning of a version number, such as 8 or "0.18"."""
+    manifest = _DIRECTORY / "node_modules" / name / "package.json"
+    return manifest.exists() and json.loads(manifest.read_text())["version"].startswith(f"{version}.")
+
+
 def install(packages: dict) -> None:
     _DIRECTORY.mkdir(parents=True, exist_ok=True)
     with open(_DIRECTORY / ".lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if all((_DIRECTORY / "node_modules" / name).is_dir() for name in packages):
+        if all(_is_installed(name, version) for name, version in packages.items()):
             return
         wanted = [f"{name}@{version}" for name, version in packages.items()]
         subprocess.run(
