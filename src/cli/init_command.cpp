@@ -691,6 +691,7 @@ void InitCommand::detect_cluster_manager() {
     }
     if (cluster_.manager == "Patroni" && !existing_.sets("backend_discovery") && !existing_.sets("backend_hostname0")) {
         std::vector<std::string> hosts;
+        hosts.reserve(cluster_.members.size());
         for (const ServerInfo &member : cluster_.members) {
             hosts.push_back(member.address.host);
         }

@@ -84,6 +84,7 @@ Result<Ok, std::string> NodeTags::add(NodeTag tag) {
 
 std::string NodeTags::text() const {
     std::vector<std::string> items;
+    items.reserve(list_.size());
     for (const NodeTag &tag : list_) {
         items.push_back(tag.value == NodeTag{.name = {}, .value = true}.value ? tag.name
                                                                               : tag.name + "=" + tag.value_text());

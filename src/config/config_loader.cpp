@@ -637,6 +637,7 @@ ConfigSource ConfigSources::of(std::string_view parameter) const {
 
 std::vector<NodeNumber> slots_of(const Config &config) {
     std::vector<NodeNumber> numbers;
+    numbers.reserve(config.backends.size());
     for (const BackendConfig &backend : config.backends) {
         numbers.push_back(backend.removed ? kNoNodeNumber : backend.id);
     }

@@ -63,7 +63,8 @@ void ClientLookups::await_members(uint32_t session, uint64_t identity) {
 }
 
 void ClientLookups::on_host_name(const PeerAddress &address, const std::string &name) {
-    const std::string copy = name; // a notified session may start another lookup, which invalidates `name`
+    // A notified session may start another lookup, which invalidates `name`.
+    const std::string copy = name; // NOLINT(performance-unnecessary-copy-initialization)
     notify([&](const WaitingLogin &login) { return login.address == address; }, &copy);
 }
 

@@ -358,6 +358,7 @@ void AdminConsole::carry(StateArchive &archive, Session &session) {
     Client &client = clients_[session.identity()];
     client.id = session.id();
     std::vector<std::pair<std::string, ConsoleStatement>> statements;
+    statements.reserve(client.statements.size());
     for (const auto &[name, prepared] : client.statements) {
         statements.emplace_back(name, prepared.statement);
     }

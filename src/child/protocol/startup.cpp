@@ -246,7 +246,7 @@ Result<std::vector<std::pair<std::string, std::string>>> read_options(std::strin
         } else if (setting.starts_with("-c") || setting.starts_with("--")) {
             setting.remove_prefix(2);
         } else {
-            const std::string word = words[w];
+            const std::string &word = words[w];
             auto given = setting_of_switch(words, w);
             if (given.first.empty()) {
                 return Error{fmt::format("unsupported command-line option in startup parameter \"options\": {}", word),

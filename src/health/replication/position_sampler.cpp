@@ -19,6 +19,7 @@ constexpr std::chrono::milliseconds kSampleDelay = 1s; // a sample that is later
 
 std::vector<std::string> application_names(const Config &config) {
     std::vector<std::string> names;
+    names.reserve(config.backends.size());
     for (const BackendConfig &backend : config.backends) {
         names.push_back(backend.removed ? std::string() : backend.application_name);
     }

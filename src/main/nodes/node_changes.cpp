@@ -593,6 +593,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
 
 void NodeTable::publish() {
     std::vector<NodeSnapshot> snapshots;
+    snapshots.reserve(nodes_.size());
     for (const Node &node : nodes_) {
         snapshots.push_back(node.published);
     }

@@ -179,6 +179,7 @@ Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chron
         }
     }
     std::vector<std::string> have;
+    have.reserve(sockets_.size());
     for (const Socket &socket : sockets_) {
         have.push_back(socket.name);
     }
@@ -327,6 +328,7 @@ std::vector<UniqueFd> Listeners::close_tcp() {
 
 std::vector<LeftoverFile> Listeners::leftover_files() const {
     std::vector<LeftoverFile> files;
+    files.reserve(unix_sockets_.size());
     for (const UnixSocket &unix_socket : unix_sockets_) {
         files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.file.path()}});
     }

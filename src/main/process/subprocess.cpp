@@ -113,6 +113,7 @@ void run_in_service(const ShellCommand &command, const Subprocess::Options &opti
         execl("/bin/sh", "sh", "-c", command.text.c_str(), nullptr);
     } else {
         std::vector<char *> words;
+        words.reserve(options.program.size() + 1);
         for (const std::string &word : options.program) {
             words.push_back(const_cast<char *>(word.c_str()));
         }

@@ -208,6 +208,7 @@ NewApiKey new_api_key() {
 
 std::vector<Credential> Authenticator::users() const {
     std::vector<Credential> users;
+    users.reserve(users_.size());
     for (const User &user : users_) {
         users.push_back({.name = user.name, .access = user.access, .secret = {}});
     }

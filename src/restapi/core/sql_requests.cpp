@@ -114,6 +114,7 @@ void SqlConnection::handle_login_state() {
 
 void SqlConnection::send() {
     std::vector<const char *> values;
+    values.reserve(query_.values.size());
     for (const auto &value : query_.values) {
         values.push_back(value ? value->c_str() : nullptr);
     }

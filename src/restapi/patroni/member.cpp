@@ -84,6 +84,7 @@ bool ClusterMember::is_running() const {
 
 std::vector<std::string> member_names(const Config &config) {
     std::vector<std::string> names;
+    names.reserve(config.backends.size());
     for (const BackendConfig &backend : config.backends) {
         names.push_back(backend.removed ? std::string() : backend.application_name);
     }
