@@ -28,6 +28,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check-unit check-system check-postgres     run one kind of tests
 ## make check-version PG=18   fetch that PostgreSQL and run the system tests with it; needs root and Debian
 ## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
+## make check-arm64          cross-build for arm64, and run the unit tests and one session under qemu-user; needs Debian
 ## make check-deb            install, upgrade and remove the Debian package in a chroot; needs root and Debian
 ## make check-machines       test the package on machines with systemd, in namespaces; needs root and Debian
 ## make check-kernel-tls      test kernel TLS on a user-mode Linux kernel; needs root and Debian
@@ -41,6 +42,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make install-pgbouncer     install, and add the name pgbouncer unless another program has it
 ## make uninstall    remove the installed files; configuration and state are kept
 ## make deb          build the Debian packages for this machine's release, in build/deb; BUILD=build/quick packs that build for tests
+## make arm64        cross-build the programs for arm64, in build/arm64/bin; needs Debian
 ## make image        build a container image from that package, build/image/pgbalancer-image.tar; needs root
 ## make image-pgbouncer       the same for the image that replaces pgbouncer's, build/image/pgbalancer-pgbouncer-image.tar
 ## make dist         build build/pgbalancer-VERSION.tar.gz
@@ -50,7 +52,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 BUILD ?= build
 
 # These goals work before anything is installed. Every other goal includes config.mk, and so runs configure.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long list-stages stage-% check-debian13 check-kernel-tls check-deb check-machines check-image bench dist release deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-repeat check-world check-long list-stages stage-% check-debian13 check-arm64 check-kernel-tls check-deb check-machines check-image bench dist release deb arm64 image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # The tools that only the checks need may have been installed after configure ran.
@@ -142,6 +144,6 @@ help:
 	@sed -n 's/^## //p' $(firstword $(MAKEFILE_LIST))
 
 clean:
-	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/world build/long build/durations build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/release build/image build/*.a build/*.list build/dependencies.log
+	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/world build/long build/durations build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/release build/arm64 build/image build/*.a build/*.list build/dependencies.log
 distclean: demo-stop
 	rm -rf build

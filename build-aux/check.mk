@@ -108,6 +108,16 @@ check-debian13:
 	@scripts/in-debian 13 make deb
 	scripts/in-debian --fresh 13 test/packages/lifecycle build/debian13/build/deb/pgbalancer_*.deb
 
+# The emulator is slow, so the deadlines are longer.
+.PHONY: check-arm64
+check-arm64: export PGBALANCER_TEST_PATIENCE ?= 4
+check-arm64: BUILD = build/arm64/run
+check-arm64:
+	@scripts/install-dependencies tests
+	@scripts/make-arm64 all unit-tests
+	UNIT_TESTS_LEFT_OUT=test/unit/not_emulated.txt scripts/run-unit-tests $(BUILD)/unit-tests.summary $(BUILD)/test/unit/*/all
+	$(pytest) test/system/failover/test_whole_session.py $(PYTEST_ARGS)
+
 # Installs, upgrades and removes the package in a chroot of this machine's release. Needs root, on Debian 12 or 13.
 # FORMER_DEB may name an earlier release's package below build/, which is then upgraded too.
 .PHONY: check-deb
@@ -227,7 +237,7 @@ installed_postgres = $$(pg_config --version | grep -oE "[0-9]+" | head -1)
 older_versions := pg13 pg14 pg16 pg17
 # The area machines has only long tests.
 short_areas := $(filter-out machines,$(areas))
-STAGES ?= simulation postgres pg18 $(short_areas:%=pg18-%) $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image fuzz \
+STAGES ?= simulation postgres pg18 $(short_areas:%=pg18-%) $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image arm64 fuzz \
     ubsan $(short_areas:%=ubsan-%)
 # Tests are skipped if their programs are missing, so no stage runs unless these installations succeed.
 check-long: deps
@@ -265,7 +275,7 @@ $(short_areas:%=stage-long-%):
 stage-long-watchdog stage-ubsan-watchdog: PYTEST_JOBS = $(shell nproc)
 stage-long-machines:
 	+@$(MAKE) check-machines
-stage-deb stage-image:
+stage-deb stage-image stage-arm64:
 	+@$(MAKE) $(@:stage-%=check-%)
 stage-fuzz:
 	+@$(MAKE) fuzz FUZZ_SECONDS=60

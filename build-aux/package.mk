@@ -1,6 +1,6 @@
 # package.mk: builds the tarball, the Debian packages and the container images. Included by the Makefile.
 
-.PHONY: dist release deb image image-pgbouncer
+.PHONY: dist release deb arm64 image image-pgbouncer
 # Packs the working tree, with or without git.
 dist:
 	@scripts/make-tarball build
@@ -18,6 +18,9 @@ else
 	+@$(submake) all
 	@GRAMMAR=$(grammar) GRAMMAR_DIRECTORY=$(grammar_directory) scripts/make-deb $(BUILD)/deb $(BUILD)/bin
 endif
+
+arm64:
+	@scripts/make-arm64 all
 
 image: deb
 	@scripts/install-dependencies demo mmdebstrap umoci

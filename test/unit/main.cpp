@@ -1,13 +1,17 @@
 // main.cpp: runs the unit tests that are linked into a program.
 //
 // PROGRAM runs all tests, PROGRAM NAME... runs those of the named files, and PROGRAM --list prints the names.
+// UNIT_TESTS_LEFT_OUT may name a file that lists tests or test files to leave out, one on each line.
 #include "pgclient/connection.h"
 
 #include <csignal>
 #include <cstdio>
+#include <cstdlib>
 #include <filesystem>
+#include <fstream>
 #include <map>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "unit/test.h"
@@ -29,6 +33,17 @@ std::map<std::string, TestFile> &files() {
 
 TestFile &file_at(const char *source_path) { return files()[std::filesystem::path(source_path).stem()]; }
 
+bool is_left_out(std::string_view name) {
+    const char *path = getenv("UNIT_TESTS_LEFT_OUT");
+    std::ifstream list(path != nullptr ? path : "");
+    for (std::string line; std::getline(list, line);) {
+        if (line == name) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool run(const std::string &name) {
     const auto found = files().find(name);
     if (found == files().end()) {
@@ -45,7 +60,9 @@ bool run(const std::string &name) {
 } // namespace
 
 bool add_test(const char *source_path, const CMUnitTest &test) {
-    file_at(source_path).tests.push_back(test);
+    if (!is_left_out(test.name)) {
+        file_at(source_path).tests.push_back(test);
+    }
     return true;
 }
 
@@ -67,7 +84,9 @@ int main(int argc, char **argv) {
     if (lists || names.empty()) {
         names.clear();
         for (const auto &[name, file] : files()) {
-            names.push_back(name);
+            if (!is_left_out(name)) {
+                names.push_back(name);
+            }
         }
     }
     bool passed = true;
