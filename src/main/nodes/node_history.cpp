@@ -269,7 +269,9 @@ void NodeTable::take_standby_positions(const PeerPositions &peer) {
 }
 
 void NodeTable::take_history_of_peers(const AcceptedHistory &history) {
-    if (history.lsn > lineage_.history.lsn || history.next_xid > lineage_.history.next_xid) {
+    // A history that begins anew may have a lower position, which is still newer than this pgbalancer's last check.
+    if (history.generation != lineage_.history.generation || history.lsn > lineage_.history.lsn ||
+        history.next_xid > lineage_.history.next_xid) {
         position_monotonic_us_ = monotonic_now_us();
     }
     lineage_.history = history;

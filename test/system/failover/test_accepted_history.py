@@ -239,11 +239,17 @@ def test_every_member_has_the_new_primary_when_a_forced_attach_is_answered(movin
     await_condition(lambda: role_of(new) == "lost")
     commit(balancers[0], old)
     end(old, signal.SIGINT)
-    new.query("SELECT pg_promote()")
-    await_states(balancers, "down", "quarantined", "up")
-    members = [RestClient(balancer.rest_port) for balancer in balancers]
-    assert members[1].post("/api/v1/nodes/1/attach", {"force": True}).status == 200
-    assert [member.get("/api/v1/health").json["primary_node"] for member in members] == [1, 1, 1]
+    await_states(balancers, "down", "up", "up")
+    checkers = [pid for one in balancers for pid in processes.children(one.pid) if "health" in processes.command_line(pid)]
+    with processes.stopped(checkers[0]):  # so the leader will see more WAL than member 1 has seen
+        new.query("SELECT pg_promote()")
+        await_states(balancers[1:], "down", "quarantined", "up")
+        new.query("CHECKPOINT")  # still less than the old primary had
+    with processes.stopped(checkers[1]):
+        await_states(balancers, "down", "quarantined", "up")
+        members = [RestClient(balancer.rest_port) for balancer in balancers]
+        assert members[1].post("/api/v1/nodes/1/attach", {"force": True}).status == 200
+        assert [member.get("/api/v1/health").json["primary_node"] for member in members] == [1, 1, 1]
 
 
 def test_the_standbys_show_that_the_primary_and_the_saved_state_were_set_back(moving, guard):
