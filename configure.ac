@@ -22,6 +22,7 @@ dnl The compiler. The caller's CXXFLAGS replace these. -g1 is enough for backtra
 AC_LANG([C++])
 : ${CXX=`"$srcdir/scripts/find-compiler"`}
 AC_PROG_CXX
+CXX=${CXX%% -std=gnu++*} # autoconf 2.71 may have added an older standard
 AC_MSG_CHECKING([for C++23 with the library of GCC 16])
 saved_CXXFLAGS=$CXXFLAGS
 CXXFLAGS="$CXXFLAGS -std=c++23"
