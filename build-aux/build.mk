@@ -111,7 +111,13 @@ $(BUILD)/units/test/%.cpp: scripts/test-program test/% $$(wildcard test/$$*/*_te
 $(BUILD)/obj/test/unit/%.o $(BUILD)/obj/test/simulation/%.o $(BUILD)/obj/units/test/%.o: test_flags = -O0 -g1
 # The watchdog's simulations are the exception: optimized, they take a tenth of the time.
 build/quick/obj/units/test/simulation/watchdog.o: test_flags = -O1 -g1
+build/quick/obj/units/watchdog.o: compile_flags += -O1
 build/quick/obj/units/watchdog-%.o: compile_flags += -O1
+# No transaction runs through these folders, and -Os compiles them in half the time.
+outside_workers := authenticator bctl cli failover health main restapi watchdog
+small := $(if $(is_quick),,$(if $(filter -O2,$(CXXFLAGS)),-Os))
+$(outside_workers:%=$(BUILD)/obj/units/%.o): compile_flags += $(small)
+$(outside_workers:%=$(BUILD)/obj/units/%-%.o): compile_flags += $(small)
 # To debug into the library, build with TEST_LDFLAGS=
 TEST_LDFLAGS ?= -Wl,--strip-debug
 # There are many tests, and gold links each in a third of the time.
