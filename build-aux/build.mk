@@ -128,8 +128,9 @@ gold := $(if $(SANITIZE),,$(if $(shell command -v ld.gold),-fuse-ld=gold))
 ifeq ($(BUILD)$(OPTIMIZATIONS),build1)
 trained := child sql
 trained_objects := $(trained:%=build/obj/units/%.o)
-# g++ looks for a profile beside the object that it writes.
-$(trained_objects): profile_use = -w -fprofile-use -fprofile-partial-training
+# g++ looks for a profile beside the object that it writes. The counts of a few functions may not add up, which is an error without
+# -fprofile-correction.
+$(trained_objects): profile_use = -w -fprofile-use -fprofile-partial-training -fprofile-correction
 $(trained_objects): build/training/done
 build/training/%.o: build/units/%.cpp build/config.mk
 	@mkdir -p $(@D)
