@@ -10,6 +10,7 @@
 #include "common/text.h"
 #include "sql/classifier.h"
 #include "sql/setting_calls.h"
+#include "sql/statement_text.h"
 #include "sql/text/token_reader.h"
 #include "sql/text/word_search.h"
 
@@ -30,8 +31,11 @@ constexpr ptrdiff_t kStepBytes = 4 << 20;
 constexpr size_t kLongestToken = 4 << 20;
 constexpr size_t kMaxPaths = 8192;
 constexpr size_t kMaxLevels = 2000;
-// Up to this size, repetitions stay. So a script of a few statements with large values can still be parsed.
-constexpr size_t kUnfoldedBytes = 32 * 1024;
+// Up to this size, repeated statements stay. So a script of a few statements with large values can still be parsed.
+constexpr size_t kAllStatementsBytes = 32 * 1024;
+// Up to this size, repeated rows and branches stay, because lists and the log show a statement's beginning. Parsing a
+// byte takes forty times as long as reading it here.
+constexpr size_t kAllPartsBytes = 2 * kMaxShownStatementBytes;
 constexpr size_t kMentionsBytes = 8192; // room for what the unread part mentions
 constexpr size_t kLongestCopied = 24;   // of a literal that is data, or of the space between two tokens
 
@@ -145,7 +149,7 @@ class Outliner {
     void mix_bytes(std::string_view bytes);
     void end_piece();
     void replace(std::string_view part, std::string_view with);
-    bool leave_out_repetition(Mark &mark, const char *separator);
+    bool leave_out_repetition(Mark &mark, const char *separator, size_t kept_bytes);
 
     bool take_tokens(bool is_whole);
     bool add(std::string_view text, Token token);
@@ -216,9 +220,10 @@ void Outliner::replace(std::string_view part, std::string_view with) {
     uncopied_ = part.end();
 }
 
-// Leaves out the text between the mark and `separator`, if it had nothing new. Otherwise moves the mark there.
-inline bool Outliner::leave_out_repetition(Mark &mark, const char *separator) {
-    if (mark.paths != paths_ || mark.size < kUnfoldedBytes) {
+// Leaves out the text between the mark and `separator`, if it had nothing new and lies behind the outline's first
+// `kept_bytes`. Otherwise moves the mark there.
+inline bool Outliner::leave_out_repetition(Mark &mark, const char *separator, size_t kept_bytes) {
+    if (mark.paths != paths_ || mark.size < kept_bytes) {
         mark = {static_cast<uint32_t>(size_at(separator)), paths_};
         return false;
     }
@@ -234,7 +239,7 @@ inline bool Outliner::leave_out_repetition(Mark &mark, const char *separator) {
 inline void Outliner::on_separator(Separator separator, const char *at) {
     end_piece();
     Mark &mark = level_->marks[separator];
-    if (is_data() && leave_out_repetition(mark, at)) {
+    if (is_data() && leave_out_repetition(mark, at, kAllPartsBytes)) {
         for (Mark &other : level_->marks) {
             other.size = other.size > mark.size ? 0 : other.size;
         }
@@ -244,7 +249,7 @@ inline void Outliner::on_separator(Separator separator, const char *at) {
 
 void Outliner::on_semicolon(const char *at) {
     end_piece();
-    lacks_statements_ |= leave_out_repetition(statement_mark_, at);
+    lacks_statements_ |= leave_out_repetition(statement_mark_, at, kAllStatementsBytes);
     path_ = 0;
     *level_ = {};
     is_data_ = false;

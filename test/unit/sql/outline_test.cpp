@@ -50,6 +50,8 @@ TEST(an_outline_has_the_one_part_that_differs) {
         {"INSERT INTO t VALUES (1)", ", (s.select, $1)", ", (s.f(1), E'\\'')", " ON CONFLICT (a) DO UPDATE SET b = 1"},
         {"SELECT 1 FROM t WHERE a IN (1", ", -#, 'a'::date", ", (SELECT a FROM u FOR UPDATE)", ")"},
         {"SELECT ARRAY[1", ", #", ", pg_advisory_lock(1)", "] FROM t"},
+        {"UPDATE t SET a = CASE", " WHEN id = # THEN " + value, " WHEN id = 1 THEN f(1)", " END"},
+        {"SELECT 1 FROM t WHERE a", " OR (a = # AND b = '#')", " OR a IN (TABLE u)", ""},
         {"SELECT 1" + fill, ", x" + fill, " FROM t, x", ""},
     };
     for (const auto &[begin, part, other, end] : cases) {
@@ -57,13 +59,9 @@ TEST(an_outline_has_the_one_part_that_differs) {
         const Outline outline = outline_in_steps(begin + many + other + many + end);
         const std::string few = numbered_parts(part, 3 * part.size());
         const std::string expected = describe(classify_text(begin + few + other + few + end, {}));
-        const Classification found = classify_text(outline.text, {});
-        assert_true(outline.covers == Outline::Covers::grammar && outline.text.size() <= kLongestRead);
-        // The parser has a limit on tokens, too.
-        assert_true(found.kind == StatementKind::unknown
-                        ? classify_words(outline.text, {}).relations ==
-                              classify_words(begin + few + other + few + end, {}).relations
-                        : describe(found) == expected);
+        // A worker serves no other client while it parses the outline.
+        assert_true(outline.covers == Outline::Covers::grammar && outline.text.size() <= 4096);
+        assert_true(describe(classify_text(outline.text, {})) == expected);
         assert_true(outline.text.contains(other));
     }
 }
