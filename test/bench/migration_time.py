@@ -23,6 +23,7 @@ from support.paths import postgres_program  # noqa: E402
 from support.postgres import HOST, PostgresCluster  # noqa: E402
 from support.raw_client import connected  # noqa: E402
 from support.tempdirs import SessionDirectory  # noqa: E402
+from support.waiting import await_catalog  # noqa: E402
 
 TABLES = range(200)
 CREATE = [
@@ -58,6 +59,8 @@ def seconds_of(setup: Setup, contestant: type[PgBouncer | PgBalancer], template:
     proxy = contestant(setup)
     try:
         with connected(proxy, DATABASE) as client:  # the database is in use
+            if isinstance(proxy, PgBalancer):
+                await_catalog(client, "schema_migrations")
             for _ in range(200):
                 client.rows("SELECT count(*) FROM schema_migrations")
         began = time.monotonic()
