@@ -277,7 +277,8 @@ void TableChanges::end_commit(Session &session, ServerConnection &server, int64_
 
 void TableChanges::end(Session &session, ServerConnection &server) {
     if (std::exchange(any_, false)) {
-        std::atomic_thread_fence(std::memory_order_release); // whoever sees the lower count sees the write's time too
+        // Another worker that reads the lower value of `changing` must see the write's time too.
+        std::atomic_thread_fence(std::memory_order_release);
         drop(session.worker.counters().changing);
         memory_of(server).changed_tables.clear();
         if (std::exchange(of_catalog_, false)) {
