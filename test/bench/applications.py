@@ -86,7 +86,7 @@ def _show_every_shape(balancer: PgBalancer, workload: Workload) -> None:
     queries = [frontend.query(statement.replace(":shape", str(shape))) for shape in range(1, workload.shapes + 1)]
     with closing(Sessions(balancer.process)) as sessions:
         for worker in sessions.workers():
-            session = sessions.open(worker, DATABASE)
+            session = sessions.open(worker, DATABASE, options="")  # a custom setting would make work for the measured clients
             await_catalog(session, statement.split(" FROM ")[1].split()[0])
             session.rows(f"BEGIN; {statement.replace(':shape', '1')}")
             for first in range(0, len(queries), _PIPELINED):

@@ -96,13 +96,13 @@ class Sessions:
 
         On a busy machine, sessions move to another worker. A session that has a custom setting does not, so each gets one.
         """
-        options = "-c pgbalancer.report_route=on -c test.stays=on"
+        parameters = {"options": "-c pgbalancer.report_route=on -c test.stays=on"} | parameters
         kind = (dbname, *sorted(parameters.items()))
         for _ in range(25):
             if self._spare.get((worker, kind)):
                 return self._spare[worker, kind].pop()
             # Several at once, because finding their workers takes longer than a login.
-            new = [connected(self.balancer, dbname, timeout=30, options=options, **parameters) for _ in range(8)]
+            new = [connected(self.balancer, dbname, timeout=30, **parameters) for _ in range(8)]
             self._opened += new
             owners = processes.connection_owners(self.workers(), self.balancer.port)
             for session in new:
