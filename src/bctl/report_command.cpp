@@ -6,6 +6,7 @@
 #include "bctl/session.h"
 #include "common/descriptors.h"
 #include "common/files.h"
+#include "common/passwords.h"
 #include "common/unique_fd.h"
 #include "common/version.h"
 #include "config.h"
@@ -36,7 +37,7 @@ constexpr Field kServerFields[] = {{"NODE", "node_id", Kind::number},
                                    {"TIMELINE", "timeline", Kind::number},
                                    {"POSITION", "lsn"}};
 constexpr Field kChangedParameterFields[] = {{"NAME", "name"}, {"VALUE", "value"}};
-// Operations and events lack their messages, which can quote a command's output or a connection string.
+// Operations and most events lack their messages, which can quote a command's output or a connection string.
 constexpr Field kBareOperationFields[] = {{"NUMBER", "operation_id", Kind::number},
                                           {"TYPE", "type"},
                                           {"STATUS", "status"},
@@ -49,7 +50,8 @@ constexpr Field kBareEventFields[] = {{"TIME", "timestamp"},
                                       {"TYPE", "type"},
                                       {"NODE", "node_id", Kind::number},
                                       {"OLD PRIMARY", "old_primary", Kind::number},
-                                      {"EPOCH", "epoch", Kind::number}};
+                                      {"EPOCH", "epoch", Kind::number},
+                                      {"WHAT", "reason"}};
 
 // --- What the file may hold ---
 
@@ -60,9 +62,33 @@ std::string cut_at(std::string_view text, size_t end) {
 // Ends a text before its first string constant, such as the identifier of a prepared transaction.
 std::string before_constant(std::string_view text) { return cut_at(text, text.find(" '")); }
 
-// Ends a message where it may begin to quote a server or a command: at a colon or a quotation mark.
+// Ends a message where it may begin to quote a server or a command: at a colon or a quotation mark. Of the rest, only
+// a common reason for a failed connection stays.
 std::string before_quotation(std::string_view text) {
-    return cut_at(text, std::min({text.find(": "), text.find(" '"), text.find('"')}));
+    constexpr std::string_view kReasons[] = {"Connection refused",
+                                             "No such file or directory",
+                                             "No route to host",
+                                             "Network is unreachable",
+                                             "could not translate host name",
+                                             "timeout expired",
+                                             "timed out",
+                                             "authentication failed",
+                                             "no pg_hba.conf entry",
+                                             "certificate verify failed",
+                                             "too many clients",
+                                             "starting up",
+                                             "shutting down"};
+    const size_t end = std::min({text.find(": "), text.find(" '"), text.find('"')});
+    const std::string_view rest = text.substr(std::min(end, text.size()));
+    const auto reason = std::ranges::find_if(kReasons, [rest](std::string_view one) { return rest.contains(one); });
+    return reason == std::end(kReasons) ? cut_at(text, end) : fmt::format("{} {}", cut_at(text, end), *reason);
+}
+
+// Ends the sentence about a statement that the server does not understand, before the statement's first value. A value
+// with wrong quotation marks, or with none, looks like a name and has not become a question mark.
+std::string before_misread_value(std::string_view sentence) {
+    const size_t statement = sentence.find(": ", sentence.find("SQLSTATE 42"));
+    return cut_at(sentence, sentence.find_first_of("=(\"`\xe2", statement)); // 0xe2 begins a typographic quote
 }
 
 // Applies before_quotation() to every text of a response.
@@ -87,6 +113,13 @@ bool quotes_no_message(std::string_view cause) {
                                             "open_transactions", "failing_statements", "changed_load",
                                             "long_statements",   "replication_slots",  "wraparound"};
     return std::ranges::count(kCauses, cause) > 0;
+}
+
+// The messages of these events quote a server or a statement only after a colon or a quotation mark.
+bool has_own_words(std::string_view event_type) {
+    constexpr std::string_view kTypes[] = {"node_status",    "node_role",    "primary_changed", "worker_died",
+                                           "leader_changed", "clients_wait", "problem"};
+    return std::ranges::contains(kTypes, event_type);
 }
 
 // --- The parts of the file ---
@@ -173,23 +206,30 @@ Text server_versions(Source &source, const CommandResult<Json> &nodes) {
 }
 
 Json parameter_row(std::string_view name, std::string_view value) {
-    return Json::object({{"name", name}, {"value", value.empty() || has_public_value(name) ? value : kLeftOut}});
+    const bool is_public = value.empty() || (has_public_value(name) && !contains_password(value));
+    return Json::object({{"name", name}, {"value", is_public ? value : kLeftOut}});
 }
 
 Text configuration_of_file(const std::string &path) {
     const ConfigLoad load = load_config_file(path);
     const std::optional<Config> &config = load.config ? load.config : load.partial_config;
+    std::string text =
+        fmt::format("From the file {}{}:\n", terminal_safe(path), load.config ? "" : ", which has errors");
+    for (ConfigProblem problem : load.problems) {
+        problem.message = before_quotation(problem.message);
+        text += terminal_safe(to_string(problem)) + "\n";
+    }
     if (!config) {
-        return usage_failure("the configuration is invalid");
+        return text;
     }
     Json changed = Json::array();
     for (const ParameterStatus &status : describe_parameters(*config)) {
-        if (!load.sources.of(status.name).place.empty() && status.value != status.default_value) {
+        // An invalid configuration has no sources.
+        if ((!load.config || !load.sources.of(status.name).place.empty()) && status.value != status.default_value) {
             changed.add(parameter_row(status.name, status.value));
         }
     }
-    return fmt::format("From the file {}{}:\n{}", terminal_safe(path), load.config ? "" : ", which has errors",
-                       text_or_note(rows_text(changed, kChangedParameterFields, {})));
+    return text + text_or_note(rows_text(changed, kChangedParameterFields, {}));
 }
 
 // Reads the configuration file instead if pgbalancer does not tell, unless the command line names an address.
@@ -219,12 +259,27 @@ Text diagnosis(const CommandResult<Json> &response) {
     for (const Json &cause : response->member("causes").elements()) {
         const std::string_view name = cause.member("cause").string().value_or("");
         const std::string_view sentence = cause.member("sentence").string().value_or("");
-        text +=
-            fmt::format("{}: {}\n    {}\n", terminal_safe(name),
-                        terminal_safe(quotes_no_message(name) ? before_constant(sentence) : before_quotation(sentence)),
-                        terminal_safe(before_constant(cause.member("advice").string().value_or(""))));
+        const std::string shown =
+            quotes_no_message(name) ? before_constant(before_misread_value(sentence)) : before_quotation(sentence);
+        text += fmt::format("{}: {}\n    {}\n", terminal_safe(name), terminal_safe(shown),
+                            terminal_safe(before_constant(cause.member("advice").string().value_or(""))));
     }
     return text.empty() ? "No cause was found.\n" : text;
+}
+
+Text events(const CommandResult<Json> &response) {
+    if (!response) {
+        return response.error();
+    }
+    Json shown = Json::array();
+    for (const Json &event : response->member("events").elements()) {
+        Json copy = without_quotations(event);
+        if (!has_own_words(event.member("type").string().value_or(""))) {
+            copy.set("reason", kLeftOut);
+        }
+        shown.add(copy);
+    }
+    return rows_text(shown, kBareEventFields, {});
 }
 
 std::string report_text(Source &source, const CommandLine &line, const tm &now) {
@@ -248,7 +303,7 @@ std::string report_text(Source &source, const CommandLine &line, const tm &now) 
     add("Watchdog", record(watchdog, kWatchdogFields));
     add("Watchdog members", rows(watchdog, "nodes", kPeerFields));
     add("Operations, without their messages", rows(source.get("operations"), "operations", kBareOperationFields));
-    add("Events, without their messages", rows(source.get("failover/history"), "events", kBareEventFields));
+    add("Events", events(source.get("failover/history")));
     return text;
 }
 

@@ -7,7 +7,7 @@ import pytest
 
 from support.bctl import Bctl, Ctl
 from support.incident import UPDATE
-from support.moving_cluster import data_directories
+from support.moving_cluster import data_directories, end
 from support.ports import free_port
 from support.raw_client import RawClient
 from support.waiting import await_condition
@@ -69,6 +69,14 @@ def test_the_report_has_every_part_but_no_secret_of_the_configuration_or_of_a_co
     assert re.search("recovery +failed +2", parts["Operations"]) and "recovery" in parts["Events"]
 
 
+def test_the_report_says_why_a_node_is_down(guard, moving, tmp_path):
+    balancer = guard()
+    end(moving.nodes[2])
+    await_condition(lambda: "Connection refused" in Bctl(tmp_path, "-f", balancer.conf_path)("nodes").out)
+    parts = report(Bctl(tmp_path, "-f", balancer.conf_path), tmp_path)
+    assert "Connection refused" in parts["Nodes"] and re.search("node_status +2 .* up -> ", parts["Events"])
+
+
 def test_the_report_names_the_members_of_the_watchdog_but_not_their_key(guards, tmp_path):
     leader, *others = guards(3, wd_authkey="hush_watchdog_" + "0123456789abcdef" * 2)
     parts = report(Bctl(tmp_path, "-f", leader.conf_path), tmp_path)
@@ -103,8 +111,10 @@ def test_a_prepared_transaction_is_reported_without_its_identifier(incident, tmp
         ("INSERT INTO people VALUES ('hush_email')", "23505"),
         ("SELECT 'hush_number'::int FROM people", "22P02"),
         ("DO $$ BEGIN RAISE 'hush_raised'; END $$", "P0001"),
+        ('SELECT FROM people WHERE email LIKE "hush_quoted"', "42703"),
+        ("UPDATE people SET email = hush_unquoted", "42703"),
     ],
-    ids=["duplicate key", "invalid input", "raised"],
+    ids=["duplicate key", "invalid input", "raised", "double quotes", "no quotes"],
 )
 def test_failing_statements_are_reported_without_constants(incident, tmp_path, sql, sqlstate):
     incident.start()
@@ -140,6 +150,16 @@ def test_the_configuration_file_is_reported_if_pgbalancer_is_down(make_balancer,
     parts = report(tool(tmp_path, "-f", balancer.conf_path), tmp_path)
     assert "pgbalancer does not answer" in parts["Nodes"] and "Linux" in parts["bctl and its machine"]
     assert (configuration(parts)["client_idle_limit"], configuration(parts)["backend_discovery"]) == ("700s", "(left out)")
+
+
+@pytest.mark.parametrize("mistake", ["max_pol = 20", "max_pool = hush_many", "hush_stray_password", "auth_password = 'hush_open"])
+def test_a_mistake_in_the_configuration_file_is_reported_with_its_line(make_balancer, mistake, tmp_path):
+    balancer = make_balancer(start=False, client_idle_limit="700s", health_check_database="postgresql://app:hush_url@db/shop")
+    lines = [*balancer.conf_path.read_text().splitlines(), mistake]
+    balancer.conf_path.write_text("\n".join(lines) + "\n")
+    parts = report(Bctl(tmp_path, "-f", balancer.conf_path), tmp_path)
+    assert f"pgbalancer.conf:{len(lines)}: error: " in parts["Configuration that differs from the defaults"]
+    assert configuration(parts)["client_idle_limit"] == "700s"
 
 
 def test_the_entries_of_a_pgbouncer_ini_are_reported_without_secrets(tmp_path):
