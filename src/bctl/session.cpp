@@ -3,6 +3,7 @@
 #include "common/clock.h"
 #include "common/password_prompt.h"
 #include "common/text_table.h"
+#include "common/version.h"
 #include "config.h"
 
 #include <algorithm>
@@ -150,7 +151,8 @@ ExitCode run_command(const CommandLine &line) {
         const bool is_short = line.arguments.empty() && !line.full_help && isatty(STDOUT_FILENO) != 0;
         const std::string help = is_short ? short_help_text(line.tool) : help_text(line.arguments, line.tool);
         const size_t indent = line.arguments.empty() && !is_short ? 34 : 6; // where the explanations begin
-        fputs(line.version ? "bctl " PGBALANCER_VERSION "\n" : folded(help, terminal_width(), indent).c_str(), stdout);
+        const std::string version = fmt::format("bctl " PGBALANCER_VERSION "\nCommit: {}\n", build_commit());
+        fputs((line.version ? version : folded(help, terminal_width(), indent)).c_str(), stdout);
         return ExitCode::done;
     }
     const auto settings = load_settings(line);

@@ -4,15 +4,17 @@ import subprocess
 
 import pytest
 
+from support import bctl
 from support.paths import ROOT, pgbalancer_binary, version
 
 pytestmark = pytest.mark.pooler_only
 
 
-def test_the_program_names_its_version_and_commit():
+def test_the_programs_name_their_version_and_commit():
     lines = subprocess.check_output([pgbalancer_binary(), "--version"], text=True).splitlines()
     assert lines[0] == f"pgbalancer {version()}"
     assert lines[2].removesuffix("-dirty") == "Commit: " + version("commit").removesuffix("-dirty")
+    assert subprocess.check_output([bctl.binary(), "--version"], text=True).splitlines() == [f"bctl {version()}", lines[2]]
 
 
 def test_the_tarball_has_every_file_and_knows_its_commit_inside_another_repository(tmp_path):
