@@ -16,7 +16,7 @@ jobs:
     outputs:
       stages: ${{ steps.list.outputs.stages }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: |
           stages=$(make list-stages | jq -Rc 'split(" ") | group_by(match("^pg18|^ubsan|.*").string) | map(join(" "))')
@@ -36,10 +36,10 @@ jobs:
     steps:
       - name: Install git and make
         run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates curl git make
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the tests of upgrades build earlier releases
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - name: Trust the checkout, which belongs to another account
@@ -53,7 +53,7 @@ jobs:
       - run: make check-long STAGES="$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ strategy.job-index }}
