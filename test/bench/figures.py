@@ -205,7 +205,8 @@ def application_verdicts(samples: Samples) -> list[Verdict]:
         return verdict(f"first-sight-{kind}", "pooler CPU ≤ a third of the earlier pgbalancer's", "cpu_us", FIRST_SIGHT_CPU, "earlier")
 
     with_state = (f"state-{name}{user}" for name in WITH_STATE for user in ("", "-superuser"))
-    names = (*AS_PGBOUNCER, "shapes-orm", "shapes-short", "copy-out", "dynamic", "dynamic-vouched", *with_state)
+    shapes = ("shapes-orm", "shapes-orm-rare", "shapes-short")
+    names = (*AS_PGBOUNCER, *shapes, "postgrest", "copy-out", "dynamic", "dynamic-vouched", *with_state)
     return [
         *(judge(name) for name in names for judge in (as_fast, spares_server)),
         *map(as_cheap, AS_PGBOUNCER),

@@ -451,6 +451,9 @@ def _single_figures(run: dict) -> list[list[str]]:
 def summary(run: dict) -> str:
     """What the document keeps of a run. The rest is printed, and is in --json."""
     rows = _against_pgbouncer(run, "pgbalancer") + _against_pgbouncer(run.get("connections"), "2 workers")
+    for workers in "1 worker", "8 workers":
+        connecting = _against_pgbouncer(run.get("connections"), workers)
+        rows += [[f"{name}, {workers}", *figures] for name, *figures in connecting if name == _workload("connect-plain")]
     compared = _workload("simple-16")
     rows += [[f"pgpool-II: {name}", *figures] for name, *figures in _against_pgbouncer(run, "pgpool") if name == compared]
     measured = {row[0]: row for row in _against_pgbouncer(run.get("applications"), "pgbalancer")}
