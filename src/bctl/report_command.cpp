@@ -84,11 +84,25 @@ std::string before_quotation(std::string_view text) {
     return reason == std::end(kReasons) ? cut_at(text, end) : fmt::format("{} {}", cut_at(text, end), *reason);
 }
 
-// Ends the sentence about a statement that the server does not understand, before the statement's first value. A value
-// with wrong quotation marks, or with none, looks like a name and has not become a question mark.
+// Like before_quotation(), for a mistake in the configuration. The quoted names of parameters stay.
+std::string before_quoted_value(std::string_view message) {
+    std::string kept;
+    for (size_t open = 0; (open = message.find('"')) < std::min(message.find(": "), message.find(" '"));) {
+        const size_t close = message.find('"', open + 1);
+        if (close == std::string_view::npos || !names_parameter(message.substr(open + 1, close - open - 1))) {
+            break;
+        }
+        kept += message.substr(0, close + 1);
+        message.remove_prefix(close + 1);
+    }
+    return kept + before_quotation(message);
+}
+
+// Keeps only the first word of a statement that the server does not understand. A value with wrong quotation marks, or
+// with none, looks like a name and has not become a question mark.
 std::string before_misread_value(std::string_view sentence) {
-    const size_t statement = sentence.find(": ", sentence.find("SQLSTATE 42"));
-    return cut_at(sentence, sentence.find_first_of("=(\"`\xe2", statement)); // 0xe2 begins a typographic quote
+    const size_t colon = sentence.find(": ", sentence.find("SQLSTATE 42"));
+    return cut_at(sentence, colon == std::string_view::npos ? colon : sentence.find_first_of(" (\"", colon + 2));
 }
 
 // Applies before_quotation() to every text of a response.
@@ -216,7 +230,7 @@ Text configuration_of_file(const std::string &path) {
     std::string text =
         fmt::format("From the file {}{}:\n", terminal_safe(path), load.config ? "" : ", which has errors");
     for (ConfigProblem problem : load.problems) {
-        problem.message = before_quotation(problem.message);
+        problem.message = before_quoted_value(problem.message);
         text += terminal_safe(to_string(problem)) + "\n";
     }
     if (!config) {
@@ -224,8 +238,7 @@ Text configuration_of_file(const std::string &path) {
     }
     Json changed = Json::array();
     for (const ParameterStatus &status : describe_parameters(*config)) {
-        // An invalid configuration has no sources.
-        if ((!load.config || !load.sources.of(status.name).place.empty()) && status.value != status.default_value) {
+        if (!load.sources.of(status.name).place.empty() && status.value != status.default_value) {
             changed.add(parameter_row(status.name, status.value));
         }
     }

@@ -160,7 +160,6 @@ class ConfigBuilder {
                 config_.lazy_begin = false;
                 sources_.by_name["lazy_begin"] = {Layer::pgbouncer};
             }
-            load.sources = std::move(sources_);
             if (config_.has_automatic_workers) { // num_init_children is the number of cores so far
                 const int cores = config_.num_init_children;
                 config_.num_init_children =
@@ -176,6 +175,7 @@ class ConfigBuilder {
         } else if (complete_ && instance_is_known_) {
             load.partial_config = std::move(config_);
         }
+        load.sources = std::move(sources_);
         load.problems = problems_.take();
         for (ConfigProblem &problem : load.problems) {
             problem.message = from_ini ? in_pgbouncer_names(problem.message) : problem.message;

@@ -1,6 +1,7 @@
 #include "config/public_values.h"
 
 #include "config/parameters.h"
+#include "config/pgbouncer_file.h"
 
 #include <algorithm>
 
@@ -29,5 +30,7 @@ bool has_public_value(std::string_view name) {
            std::ranges::any_of(kKinds, [&](TextKind kind) { return parameter.is_text(kind); }) ||
            std::ranges::any_of(kEndings, [&](std::string_view ending) { return parameter.name.ends_with(ending); });
 }
+
+bool names_parameter(std::string_view word) { return find_parameter(word) || find_pgbouncer_key(word) != nullptr; }
 
 } // namespace pgbalancer

@@ -9,4 +9,7 @@ namespace pgbalancer {
 // text, and unknown parameters.
 bool has_public_value(std::string_view name);
 
+// Whether the word names a parameter of pgbalancer or of pgbouncer, and so is no secret.
+bool names_parameter(std::string_view word);
+
 } // namespace pgbalancer

@@ -112,7 +112,7 @@ def test_a_prepared_transaction_is_reported_without_its_identifier(incident, tmp
         ("SELECT 'hush_number'::int FROM people", "22P02"),
         ("DO $$ BEGIN RAISE 'hush_raised'; END $$", "P0001"),
         ('SELECT FROM people WHERE email LIKE "hush_quoted"', "42703"),
-        ("UPDATE people SET email = hush_unquoted", "42703"),
+        ("DELETE FROM people WHERE email LIKE hush_unquoted", "42703"),
     ],
     ids=["duplicate key", "invalid input", "raised", "double quotes", "no quotes"],
 )
@@ -152,14 +152,17 @@ def test_the_configuration_file_is_reported_if_pgbalancer_is_down(make_balancer,
     assert (configuration(parts)["client_idle_limit"], configuration(parts)["backend_discovery"]) == ("700s", "(left out)")
 
 
-@pytest.mark.parametrize("mistake", ["max_pol = 20", "max_pool = hush_many", "hush_stray_password", "auth_password = 'hush_open"])
-def test_a_mistake_in_the_configuration_file_is_reported_with_its_line(make_balancer, mistake, tmp_path):
+@pytest.mark.parametrize(
+    "mistake, named",
+    [("max_pol = 20", "unknown"), ("max_pool = hush_many", "max_pool"), ("hush", ""), ("auth_password = 'hush_open", "auth_password")],
+)
+def test_a_mistake_in_the_configuration_file_is_reported_with_its_line(make_balancer, mistake, named, tmp_path):
     balancer = make_balancer(start=False, client_idle_limit="700s", health_check_database="postgresql://app:hush_url@db/shop")
     lines = [*balancer.conf_path.read_text().splitlines(), mistake]
     balancer.conf_path.write_text("\n".join(lines) + "\n")
     parts = report(Bctl(tmp_path, "-f", balancer.conf_path), tmp_path)
-    assert f"pgbalancer.conf:{len(lines)}: error: " in parts["Configuration that differs from the defaults"]
-    assert configuration(parts)["client_idle_limit"] == "700s"
+    assert re.search(f"pgbalancer.conf:{len(lines)}: error: .*{named}", parts["Configuration that differs from the defaults"])
+    assert configuration(parts)["client_idle_limit"] == "700s" and "relcache_expire" not in configuration(parts)
 
 
 def test_the_entries_of_a_pgbouncer_ini_are_reported_without_secrets(tmp_path):
