@@ -361,11 +361,12 @@ def assert_reads_cost_nothing(watched: Watched, reads: dict[str, tuple[str, str]
 
 
 def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, watch):
-    """No catalog query is due while DDL runs. If it saw the DDL before the DDL's answer came, the DDL would count as made directly."""
+    """No check of the catalog runs beside DDL. If it saw the DDL before the DDL's answer came, the DDL would count as made directly."""
     watched = watch(make_database(logged, BUSY_SCHEMA))
     with replay_paused(logged):
         for ddl in BOUNDED_MIGRATION:
             with watched.connect() as client:
+                watched.await_idle()
                 run(client, ddl)
             print(ddl)  # shown if the test has failed
             assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
@@ -376,6 +377,7 @@ def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, wat
 def test_a_migration_between_two_catalog_queries_leaves_the_reads_of_other_tables_on_the_standby(logged, watch):
     watched = watch(make_database(logged, BUSY_SCHEMA))
     with replay_paused(logged), watched.connect() as client:
+        watched.await_idle()
         for ddl in "BEGIN", *(ddl.replace(" CONCURRENTLY", "") for ddl in BOUNDED_MIGRATION), "COMMIT":
             run(client, ddl)
         assert watched.new_queries(1) == 1
