@@ -22,7 +22,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make check-repeat TESTS=FILE   repeat system tests under load, until one fails; TIMES=20
 ## make check-world  run all tests except the long ones, with an optimized build
 ## make check-long   run the other tests, in stages; STAGES="NAME ..." selects some, and FROM_STAGE=NAME goes on from one
-## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
+## make check-upgrade            test the upgrade from each earlier release; FROM=TAG selects the version of a cluster
 ##
 ## make deps         install the packages for building and testing (Debian 12 or 13)
 ## make check-unit check-system check-postgres     run one kind of tests

@@ -78,7 +78,7 @@ check-system-long: $(PROGRAMS)
 	$(pytest) test/system --ignore=test/system/machines -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS); untimed=$$?; \
 	$(pytest) test/system --ignore=test/system/machines -m timed $(PYTEST_ARGS); timed=$$?; \
 	test $$untimed = 0 -o $$untimed = 5 && test $$timed = 0 -o $$timed = 5
-# check-system-long also runs this test, from the version that the test names.
+# check-system-long also runs these tests.
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/watchdog/test_upgrade.py $(PYTEST_ARGS)
 

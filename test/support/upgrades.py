@@ -1,17 +1,34 @@
-"""An installed program that a test can replace, and `pgbalancer upgrade`."""
+"""Earlier releases, an installed program that a test can replace, and `pgbalancer upgrade`."""
 
 import os
 import re
 import shutil
 import subprocess
+from functools import cache
 from pathlib import Path
+
+import pytest
 
 from . import processes
 from .balancer import PgBalancer
-from .paths import pgbalancer_binary
+from .paths import ROOT, pgbalancer_binary
 from .waiting import PATIENCE
 
 TAKEN_OVER = re.compile(r"has taken over from \S+; sessions kept: (\d+), ended: (\d+); clients waited (\d+) ms")
+# The released commits, oldest first.
+RELEASES = ["592eb39", "190e5c4", "8383ae58", "e45b4a02", "61ac8855", "fe69534a"]
+WITH_WATCHDOG = RELEASES[1:]
+WITH_UPGRADE_COMMAND = RELEASES[5:]
+
+
+@cache
+def earlier(commit: str) -> Path:
+    """The program of that commit. It is built from this repository's history, which takes minutes the first time."""
+    built = subprocess.run([ROOT / "scripts" / "build-earlier", commit], stdout=subprocess.PIPE, text=True)
+    if built.returncode == 3:
+        pytest.skip(f"no commit {commit} here")
+    assert built.returncode == 0
+    return Path(built.stdout.strip())
 
 
 def install(path: Path, program: Path | None = None) -> Path:

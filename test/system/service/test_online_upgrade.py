@@ -24,7 +24,7 @@ from support.ports import free_port
 from support.postgres import USERS
 from support.raw_client import RawClient, connected
 from support.tls_client import TlsClient
-from support.upgrades import install, relay_pids, runs_installed_program, start_upgrade, try_upgrade, upgrade
+from support.upgrades import WITH_UPGRADE_COMMAND, earlier, install, relay_pids, runs_installed_program, start_upgrade, try_upgrade, upgrade
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -36,9 +36,11 @@ def installed(session_directory, make_balancer, authority):
     certificate, key = authority.sign("pgbalancer")
     made = []
 
-    def make(**settings):
-        program = install(session_directory.make("bin") / "pgbalancer")
+    def make(release=None, **settings):
+        program = install(session_directory.make("bin") / "pgbalancer", release and earlier(release))
         made.append(make_balancer(**{"program": program, "ssl": "on", "ssl_cert": certificate, "ssl_key": key} | settings))
+        if release:
+            install(program)
         return made[-1]
 
     yield make
@@ -46,11 +48,21 @@ def installed(session_directory, make_balancer, authority):
         print(balancer.log_text()[-10000:])
 
 
+_BUILDS_RELEASE = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+
+@pytest.fixture(params=[pytest.param(None, id="present"), *(pytest.param(one, marks=_BUILDS_RELEASE) for one in WITH_UPGRADE_COMMAND)])
+def release(request):
+    """The version that runs before the first upgrade."""
+    return request.param
+
+
 @pytest.fixture(params=["plain", "tls"])
-def site(request, installed, server, stack):
+def site(request, installed, release, server, stack):
     """A pgbalancer and a function that opens a session. With TLS, the server connections have it too."""
     uses_tls = request.param == "tls"
-    balancer = installed(backends=[(server.primary.host, server.primary.port)], backend_sslmode="require" if uses_tls else "disable")
+    backends = [(server.primary.host, server.primary.port)]
+    balancer = installed(release, backends=backends, backend_sslmode="require" if uses_tls else "disable")
 
     def connect(**parameters):
         client = stack.enter_context(TlsClient(balancer) if uses_tls and not balancer.encrypted else RawClient(balancer))
@@ -160,8 +172,8 @@ def test_a_client_that_has_sent_nothing_does_not_delay_the_upgrade_and_can_log_i
         assert silent.start(dbname)[-1].kind == b"Z"
 
 
-def test_session_mode_and_console_sessions_stay(installed, dbname, stack):
-    balancer = installed(pool_mode="session", admin_users="postgres")
+def test_session_mode_and_console_sessions_stay(installed, release, dbname, stack):
+    balancer = installed(release, pool_mode="session", admin_users="postgres")
     client = stack.enter_context(connected(balancer, dbname))
     console = stack.enter_context(connected(balancer, "pgbouncer", "postgres"))
     server_pid = client.value("SELECT pg_backend_pid()")
@@ -174,10 +186,10 @@ def test_session_mode_and_console_sessions_stay(installed, dbname, stack):
     assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
 
 
-def test_a_login_by_a_stored_verifier_still_opens_server_connections(installed, cluster):
+def test_a_login_by_a_stored_verifier_still_opens_server_connections(installed, release, cluster):
     cluster.make_auth_databases()
     verifier = cluster.primary.scalar("SELECT rolpassword FROM pg_authid WHERE rolname = 'app'")
-    balancer = installed(client_auth_method="scram-sha-256", secrets=[f"app:{verifier}"])
+    balancer = installed(release, client_auth_method="scram-sha-256", secrets=[f"app:{verifier}"])
     with balancer.connect(dbname="auth_scram", password=USERS["app"], sslmode="require") as client:
         server_pids = set()
         for _ in range(3):

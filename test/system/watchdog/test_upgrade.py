@@ -1,44 +1,38 @@
 """Earlier versions of pgbalancer are replaced by this one, and come back.
 
-They are built out of the history of this repository, which takes minutes the first time. `make check-upgrade FROM=TAG` says which
-one several pgbalancers are upgraded from.
+With `make check-upgrade FROM=TAG`, several pgbalancers are upgraded from that version instead of from each release.
 """
 
 import os
 import signal
 import subprocess
-from functools import lru_cache
 from pathlib import Path
 
 import psycopg
 import pytest
+from psycopg.rows import dict_row
 
 from support.balancer import PgBalancer
 from support.cancels import await_peers, count_canceled
+from support.credentials import SECRET, bearer, token, verifier
 from support.inspection import ctl
 from support.moving_cluster import ADMIN
-from support.paths import ROOT, pgbalancer_binary
+from support.paths import pgbalancer_binary
 from support.peers import Peers
+from support.postgres import USERS
 from support.rest_client import RestClient
 from support.synchronous_mode import await_holders, listed
+from support.upgrades import RELEASES, WITH_WATCHDOG, earlier
 from support.waiting import await_condition
 from support.without_x25519 import without_x25519
 from support.writers import SCHEMA, Writers
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(1800)]
 
-FIRST_RELEASE = "592eb39"  # which knows no use_watchdog
-FROM = os.environ.get("UPGRADE_FROM", "805ec8a")  # the first with a manual for several pgbalancers
+FIRST_RELEASE = RELEASES[0]  # which knows no use_watchdog
+FROM = os.environ.get("UPGRADE_FROM", "").split() or WITH_WATCHDOG
 ONLY_X25519 = "fe69534a"  # its peers_via_database has no P-256 key
-
-
-@lru_cache
-def earlier(commit: str) -> Path:
-    built = subprocess.run([ROOT / "scripts" / "build-earlier", commit], stdout=subprocess.PIPE, text=True)
-    if built.returncode == 3:
-        pytest.skip(f"no commit {commit} here")
-    assert built.returncode == 0
-    return Path(built.stdout.strip())
+WITHOUT_SYNCHRONOUS_MODE = "190e5c4"
 
 
 class Anywhere:
@@ -96,8 +90,57 @@ def test_peers_via_database_works_with_an_earlier_release(make_balancer, raw, se
     await_condition(lambda: "cannot exchange cancel requests" in limited.log_text(), what="the log warns")
 
 
-def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_directory, pair):
-    former = earlier(FROM)
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_files_of_each_release_open(session_directory, stack, pair, release):
+    balancer = PgBalancer(
+        session_directory,
+        pair,
+        program=earlier(release),
+        client_auth_method="scram-sha-256",
+        secrets=[f"health:TEXT{USERS['health']}"],
+        rest_api_auth="on",
+        rest_api_secret_key=SECRET,
+        start=False,
+    )
+    stack.callback(balancer.stop)
+    users, keys = balancer.directory / "users", balancer.directory / "keys"
+    users.write_text(f"chief:admin:{verifier('his')}\n")
+    users.chmod(0o600)
+    balancer.write_conf(rest_api_users_file=users, rest_api_keys_file=keys)
+    balancer.start()
+    rest = RestClient(balancer.rest_port)
+
+    def log_in(name: str, password: str) -> dict:
+        return bearer(rest.post("/api/v1/auth/login", {"username": name, "password": password}).json["token"])
+
+    api_users, database_users = {"chief": "his"}, ["health"]
+    key = rest.post("/api/v1/auth/keys", {"name": "grafana", "role": "viewer"}, headers=log_in("chief", "his")).json["key"]
+    if release != FIRST_RELEASE:  # which has no commands for users
+        bctl = [balancer.program.with_name("bctl"), "-p", str(balancer.rest_port)]
+        subprocess.run([*bctl, "user", "add", "deputy"], input=b"hers\n", env={"BCTL_TOKEN": token()}, check=True)
+        subprocess.run([balancer.program, "-f", balancer.conf_path, "passwd", "--plain", "app"], input=USERS["app"].encode(), check=True)
+        api_users["deputy"] = "hers"
+        database_users.append("app")
+    for words in ("weight", "1", "0.25"), ("set", "client_idle_limit=3600"), ("detach", "1"):
+        ctl(balancer, *words)
+    assert balancer.stop(signal.SIGTERM) == 0
+
+    balancer.program = pgbalancer_binary()
+    balancer.start()
+    for name, password in api_users.items():
+        assert rest.get("/api/v1/nodes", headers=log_in(name, password)).status == 200
+    assert rest.get("/api/v1/nodes", headers=bearer(key)).status == 200
+    for name in database_users:
+        with balancer.connect(user=name, password=USERS[name], dbname="postgres", row_factory=dict_row) as client:
+            standby = client.execute("SHOW POOL_NODES").fetchall()[1]
+        assert standby["status"] == "detached"
+    assert rest.get("/api/v1/nodes/1", headers=bearer(key)).json["weight"] == 0.25
+    assert ctl(balancer, "config", "get", "client_idle_limit").split() == ["1h"]
+
+
+@pytest.mark.parametrize("release", FROM)
+def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_directory, pair, release):
+    former = earlier(release)
     peers = Peers(session_directory, pair, program=former, switchover_via_sql="on", **ADMIN)
     try:
         peers.start()
@@ -172,7 +215,7 @@ def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(sess
 
 def test_synchronous_mode_is_refused_until_all_members_are_updated(session_directory, pair):
     """The members keep the state files and watchdog directories of the earlier version."""
-    peers = Peers(session_directory, pair, program=earlier(FROM), **ADMIN)
+    peers = Peers(session_directory, pair, program=earlier(WITHOUT_SYNCHRONOUS_MODE), **ADMIN)
     try:
         peers.start()
         first = peers.balancers[0]
