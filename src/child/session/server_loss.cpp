@@ -138,8 +138,9 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
                                                : session.pool()->refusals().any();
     const bool completed = may_have_citus || server.reported_end() != ReportedEnd::no ||
                            server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
-    was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
-                            .probing = owed.probing || (ended && !was.rolls_back),
+    const bool awaits_probe = session.pins() == kPinnedByCatalog; // that pin only postpones a probe
+    was.loss = decide_loss({.pinned = session.pins() != kNotPinned && !awaits_probe,
+                            .probing = owed.probing || awaits_probe || (ended && !was.rolls_back),
                             .in_block = was.in_block,
                             .failed = was.failed,
                             .owed = owed.any || holds_ready,
@@ -204,6 +205,7 @@ void remember_loss(Session &session, const Interrupted &was) {
 // Clears the state of the lost lease, and returns it.
 Lease forget_server(Session &session) {
     session.node_choice.end();
+    session.set_pins(session.pins() & static_cast<uint16_t>(~kPinnedByCatalog));
     return std::exchange(session.this_lease, {});
 }
 

@@ -60,7 +60,7 @@ bool may_commit(SentKinds sent);
 
 struct LossView {
     bool pinned = false;  // the session is pinned by more than an open transaction
-    bool probing = false; // the probe after the last transaction was running
+    bool probing = false; // the probe after an earlier transaction was running, or still to come
     bool in_block = false;
     bool failed = false;    // the transaction block has failed, and the client knows that
     bool owed = false;      // the client waits for an answer

@@ -459,6 +459,29 @@ def test_a_session_that_reaches_new_state_indirectly_keeps_it(make_balancer, pro
 
 
 @pytest.mark.pooler_only
+def test_a_session_that_awaits_the_catalog_ends_with_its_server_only_if_it_has_shown_state(make_balancer, proxy, cluster, dbname, raw):
+    with without_new_snapshot(make_balancer, proxy, cluster, dbname, raw) as (balancer, migration):
+        idle, in_block, caller, setter = clients = [raw(balancer) for _ in range(4)]
+        for client in clients:
+            for sql in "SET work_mem = '7MB'", "BEGIN", "DECLARE c CURSOR FOR TABLE plain":
+                client.rows(sql)
+        migration.rows(FRESH)
+        for client, sql in itertools.product(clients, ["TABLE plain", "COMMIT"]):
+            client.rows(sql)
+        in_block.rows("BEGIN; INSERT INTO plain VALUES (1)")
+        caller.rows("SELECT fresh()")
+        setter.rows("SET work_mem = '8MB'")
+        assert count_catalog_pins(balancer) == 4
+        proxy.cut()
+    await_condition(lambda: count_catalog_pins(balancer) == 0, what="the connections are gone")
+    assert [client.receive().sqlstate for client in (caller, setter)] == ["57P01", "57P01"]
+    assert [error.sqlstate for error in errors(in_block.query("COMMIT"))] == ["40001"]
+    for client in idle, in_block:
+        assert client.value("SELECT current_setting('work_mem') || count(*) FROM plain") == "7MB0"
+    await_condition(lambda: not any(row["pinned_reason"] for row in balancer.show("POOL_PROCESSES")), what="no session is pinned")
+
+
+@pytest.mark.pooler_only
 def test_a_batch_keeps_the_state_of_a_new_trigger_that_its_first_statement_has_waited_for(make_balancer, proxy, cluster, dbname, raw):
     with without_new_snapshot(make_balancer, proxy, cluster, dbname, raw, "CREATE TABLE visits (n int)") as (balancer, migration):
         client = raw(balancer)
