@@ -34,7 +34,7 @@ constexpr size_t kMaxLevels = 2000;
 // Up to this size, repeated statements stay. So a script of a few statements with large values can still be parsed.
 constexpr size_t kAllStatementsBytes = 32 * 1024;
 // Up to this size, repeated rows and branches stay, because lists and the log show a statement's beginning. Parsing a
-// byte takes forty times as long as reading it here.
+// byte takes far longer than reading it here.
 constexpr size_t kAllPartsBytes = 2 * kMaxShownStatementBytes;
 constexpr size_t kMentionsBytes = 8192; // room for what the unread part mentions
 constexpr size_t kLongestCopied = 24;   // of a literal that is data, or of the space between two tokens
