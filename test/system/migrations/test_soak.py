@@ -1,5 +1,6 @@
 """The busy application runs through two pgbalancers, on three servers with synchronous replication, while one disturbance follows
-another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow.
+another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow. Only the watchdog grows,
+with its log of decisions (DETAILS.md).
 
 SOAK_MINUTES in the environment sets the duration.
 """
@@ -33,6 +34,7 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(SEC
 SERVER_LOST = {writers.ROLLED_BACK, writers.UNKNOWN}
 CONNECTION_LOST = {None, "08003", "08006", "ECONNRESET", "EPIPE"}
 SESSION_ENDED = CONNECTION_LOST | {"57P01"}
+LOG = "the log of decisions"
 
 
 def family(balancer):
@@ -62,10 +64,14 @@ class Site:
         self.lasting = {pid: title for pid in family(self.balancers[0]) if "worker 1" not in (title := processes.command_line(pid))}
 
     def sizes(self):
-        """KiB and descriptors of each lasting process, and of all the processes of the upgraded pgbalancer together."""
-        groups = {title[:30]: [pid] for pid, title in self.lasting.items()} | {"the upgraded pgbalancer": family(self.balancers[1])}
-        return {name: (sum(map(processes.user_memory_bytes, pids)) // 1024, sum(map(processes.open_descriptors, pids)))
-                for name, pids in groups.items()}
+        """KiB and descriptors of each lasting process, and of the upgraded pgbalancer's processes together, apart from its watchdog."""
+        groups = defaultdict(list, {title[:30]: [pid] for pid, title in self.lasting.items()})
+        for pid in family(self.balancers[1]):
+            groups["the upgraded watchdog" if "watchdog" in processes.command_line(pid) else "the upgraded pgbalancer"].append(pid)
+        sizes = {name: (sum(map(processes.user_memory_bytes, pids)) // 1024, sum(map(processes.open_descriptors, pids)))
+                 for name, pids in groups.items()}
+        log = (self.balancers[0].directory / "watchdog/log").iterdir()  # its newest files are filled up with zeros
+        return sizes | {LOG: (sum(len(file.read_bytes().rstrip(b"\0")) for file in log) // 1024, 0)}
 
     def await_all_up(self):
         def are_up():
@@ -137,12 +143,15 @@ DISTURBANCES = {
 }
 
 
-def may_await_probe(request, reply) -> bool:
+def may_await_probe(request, reply, events) -> bool:
     """A session ends with its server only if a probe had yet to find its state (DIFFERENCES.md).
 
-    After each request, asyncpg resets the session with a query that calls a function. That query is probed after DDL.
+    After each request, asyncpg resets the session with a query that calls a function. That query is probed after DDL. The probe then
+    waits for the catalog, while the session goes on with its next request.
     """
-    return not isinstance(request, Use) or request.workload.may_be_probed or "reset" in reply
+    earlier = [(event.request, event.reply) for event in events if event.reply.get("connection") == reply.get("connection", 0)]
+    last = sorted(earlier, key=lambda one: one[1]["turn"])[-1:]
+    return any(not isinstance(one, Use) or one.workload.may_be_probed or "reset" in answer for one, answer in [(request, reply), *last])
 
 
 def play(site, programs, seed) -> Counter:
@@ -165,7 +174,7 @@ def play(site, programs, seed) -> Counter:
     ended = [(request, reply) for request, reply in attempts if reply["error"].get("sqlstate") in SESSION_ENDED]
     for request, reply in ended:
         print(f"seed {seed}: a failover ended the session of {request}: {reply}")
-    wrongly_ended = sum(not may_await_probe(request, reply) for request, reply in ended)
+    wrongly_ended = sum(not may_await_probe(request, reply, events) for request, reply in ended)
     oracle = Oracle(events)
     assert not (findings := oracle.findings()), "\n".join([f"seed {seed}, {disturb.__name__}", *findings[:5], *oracle.migrations()])
     with site.cluster.nodes[site.primary].connect(dbname="busy", row_factory=dict_row) as primary:
@@ -197,10 +206,14 @@ def test_the_application_stays_right_and_no_process_grows(session_directory, sta
     assert {int(pid) for pid in re.findall(r"ERROR: .* \(PID (\d+)\) ", logs)} == site.killed
 
     # The first sixth of the run fills the caches. The second sixth is compared with the last.
+    sixth = len(sizes[LOG]) // 6
+    levels = {name: [median(values) for part in (samples[sixth : 2 * sixth], samples[-sixth:]) for values in zip(*part)]
+              for name, samples in sizes.items()}
+    log_kib, _, last_log_kib, _ = levels.pop(LOG)
+    print(f"{LOG}: {log_kib} to {last_log_kib} KiB")
     grown = []
-    for name, samples in sizes.items():
-        sixth = len(samples) // 6
-        (kib, files), (last_kib, last_files) = (map(median, zip(*part)) for part in (samples[sixth : 2 * sixth], samples[-sixth:]))
+    for name, (kib, files, last_kib, last_files) in levels.items():
         print(line := f"{name}: {kib} to {last_kib} KiB, {files} to {last_files} descriptors")
-        grown += [line] if last_kib > kib + 2048 or last_files > files + 5 else []
+        for_log = 2 * (last_log_kib - log_kib) if "watchdog" in name else 0  # a start reads the log, and copies its entries
+        grown += [line] if last_kib > kib + for_log + 2048 or last_files > files + 5 else []
     assert (counts["wrongly ended"], grown) == (0, [])
