@@ -33,19 +33,26 @@ FIRST_RELEASE = RELEASES[0]  # which knows no use_watchdog
 FROM = os.environ.get("UPGRADE_FROM", "").split() or WITH_WATCHDOG
 ONLY_X25519 = "fe69534a"  # its peers_via_database has no P-256 key
 WITHOUT_SYNCHRONOUS_MODE = "190e5c4"
+DROPS_LOGINS = ("190e5c4", "8383ae58", "e45b4a02")  # at a shutdown, these close a new connection without an answer
 
 
 class Anywhere:
     """Clients that know all pgbalancers, and take the first that lets them in."""
 
-    def __init__(self, peers: Peers):
+    def __init__(self, peers: Peers, drops_logins: bool):
+        self._drops_logins = drops_logins
         self._there = {
             "host": ",".join(balancer.host for balancer in peers.balancers),
             "port": ",".join(str(balancer.port) for balancer in peers.balancers),
         }
 
     def connect(self, **parameters) -> psycopg.Connection:
-        return psycopg.connect(**self._there, user="app", autocommit=True, **parameters)
+        try:
+            return psycopg.connect(**self._there, user="app", autocommit=True, **parameters)
+        except psycopg.OperationalError as error:  # libpq tries no further host after this error
+            if not self._drops_logins or "server closed the connection unexpectedly" not in str(error):
+                raise
+        return self.connect(**parameters)
 
 
 def known(balancer: PgBalancer) -> dict:
@@ -154,7 +161,7 @@ def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_direc
         await_all_know(peers, agreed)
         with pair.database("upgrade") as name:
             pair.primary.query(SCHEMA, dbname=name, user="app")
-            with Writers(Anywhere(peers), name, 8, pause=0.02) as writers:
+            with Writers(Anywhere(peers, release in DROPS_LOGINS), name, 8, pause=0.02) as writers:
                 present = pgbalancer_binary()
                 for number, program in (0, present), (1, present), (2, present), (1, former), (1, present):
                     writers.await_done()
