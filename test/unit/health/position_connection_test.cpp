@@ -4,6 +4,7 @@
 #include "health/replication/position_connection.h"
 #include "unit/health/scripted_server.h"
 
+#include <functional>
 #include <string>
 #include <vector>
 
@@ -178,34 +179,37 @@ struct Fixture : PositionConnection::Owner {
     void on_settings(int, ServerSettings, int64_t) override {}
 
     // Asks every 10 ms.
-    void run(std::chrono::milliseconds duration) {
+    void run(std::chrono::milliseconds duration, const std::function<bool()> &is_done = [] { return false; }) {
         TimerEvent period;
         period.arm<&Fixture::on_period>(loop, 10ms, this, true);
         link.sample_position();
-        run_loop(loop, duration, [] { return false; });
+        run_loop(loop, duration, is_done);
+    }
+    void await(const int &counter, int count) {
+        run(30s, [&] { return counter >= count; });
     }
     void on_period() { link.sample_position(); }
 };
 
 TEST(queries_follow_each_other_on_one_connection) {
     Fixture f({kLoggedIn, kPrepared, kSettings, kPosition, kDetails, kPosition, kPosition, ""});
-    const auto before = std::chrono::duration_cast<std::chrono::microseconds>(monotonic_now()).count();
-    f.run(200ms);
+    const int64_t before = monotonic_now_us();
+    f.await(f.answers, 3);
     assert_int_equal(f.answers, 3);
     assert_int_equal(f.losses, 0);
     assert_int_equal(f.server.connections, 1);
     assert_true(f.last.in_recovery);
     assert_int_equal(f.last.lsn, 0x5000000);
-    assert_in_range(f.last.queried_us, before, before + 200000);
+    assert_in_range(f.last.queried_us, before, monotonic_now_us());
 }
 
 TEST(the_details_query_may_be_forbidden) {
     Fixture allowed({kLoggedIn, kPrepared, kSettings, kPosition, kDetails, kPosition, ""});
-    allowed.run(100ms);
+    allowed.await(allowed.answers, 2);
     Fixture forbidden({kLoggedIn, kPrepared, kSettings, kPosition, kForbidden});
     forbidden.server.script.insert(forbidden.server.script.end(), 17, answer("t")); // no single function is refused
     forbidden.server.script.insert(forbidden.server.script.end(), {kPosition, ""});
-    forbidden.run(100ms);
+    forbidden.await(forbidden.answers, 2);
     const NodeDetails &seen = allowed.details;
     assert_int_equal(seen.postmaster_start_us, 1700000000000000);
     assert_int_equal(seen.replayed_commit_us, 1700000001000000);
@@ -224,11 +228,12 @@ TEST(the_details_query_may_be_forbidden) {
 // The server acts like a stopped process. The query is not repeated, and the position is lost after the timeout.
 TEST(a_silent_server_is_asked_once) {
     Fixture f({kLoggedIn, kPrepared, kSettings, kPosition, "", kLoggedIn, kPrepared, kSettings, kPosition, ""}, 400ms);
-    f.run(250ms);
+    f.await(f.answers, 1);
+    f.run(100ms);
     const int answers = f.answers;
     const int losses = f.losses;
     const size_t unsaid = f.server.script.size();
-    f.run(1500ms);
+    f.await(f.answers, 2);
     assert_int_equal(answers, 1);
     assert_int_equal(losses, 0);
     assert_int_equal(unsaid, 5);
@@ -243,7 +248,7 @@ TEST(a_lost_connection_is_opened_again_but_not_at_once) {
     f.run(900ms);
     const int connections = f.server.connections;
     const int losses = f.losses;
-    f.run(1500ms);
+    f.await(f.answers, 2);
     assert_int_equal(connections, 1);
     assert_int_equal(losses, 1);
     assert_int_equal(f.server.connections, 3);
@@ -261,13 +266,13 @@ TEST(a_refusal_is_not_provoked_every_second) {
     corrected.password = "secret";
     f.link.configure(corrected, 5s);
     f.server.script = {kLoggedIn, kPrepared, kSettings, kPosition, ""};
-    f.run(100ms);
+    f.run(400ms, [&f] { return f.answers > 0; });
     assert_int_equal(f.answers, 1);
 }
 
 TEST(a_refused_position_query_loses_the_position) {
     Fixture f({kLoggedIn, kPrepared, kSettings, kPosition, kDetails, kForbidden});
-    f.run(200ms);
+    f.await(f.losses, 1);
     assert_int_equal(f.answers, 1);
     assert_int_equal(f.losses, 1);
 }

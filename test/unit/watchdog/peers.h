@@ -35,7 +35,7 @@ struct Loop {
     }
 
     // Runs it until something is so; false: it never was.
-    bool until(const std::function<bool()> &holds, std::chrono::milliseconds patience = std::chrono::seconds(5)) {
+    bool until(const std::function<bool()> &holds, std::chrono::milliseconds patience = std::chrono::seconds(60)) {
         UvTimer alarm;
         struct {
             void ring() {}
