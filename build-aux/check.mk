@@ -201,7 +201,9 @@ deps:
 timed = @printf '\n== %s\n' "$(1)"; began=$$(date +%s); $(2) && echo "== $(1): $$(($$(date +%s) - began)) s"
 
 quickly = $(submake) BUILD=build/quick
-check: deps
+# An unchanged tree needs no linter.
+check:
+	@scripts/install-dependencies tests
 	+$(call timed,build,$(quickly) all unit-tests)
 	+$(call timed,unit tests,$(quickly) check-unit)
 	+$(call timed,linters on changed files; layers; generated files,$(quickly) lint-changed check-layers check-generated)
