@@ -358,6 +358,8 @@ def show_failover(client: Login) -> None:
     pid = int((data_directory("primary") / "postmaster.pid").read_text().split()[0])
     say(f"$ kill -9 {pid}")
     os.kill(pid, signal.SIGKILL)
+    # The server's other processes outlive it for a moment. A statement that reaches one of them fails.
+    await_condition(lambda: client.values("SHOW POOL_NODES")[0].split("|")[3] != "up", 20, "pgbalancer notices the crash")
     client.show("INSERT INTO visits DEFAULT VALUES RETURNING id, current_setting('cluster_name') AS server")
     await_operation("failover")
     say("The old primary becomes a standby of the new one:")
