@@ -15,6 +15,9 @@ namespace {
 // For this long after startup, a missing quorum is not logged, because the other pgbalancers may start a little later.
 constexpr int64_t kStartupGraceUs = 10'000'000;
 
+// While sessions wait for the right to write, a lost majority is noticed after this time.
+constexpr int64_t kMajorityCheckUs = 250'000;
+
 // wanted_us is updated at most this often, because all workers write to the same memory.
 constexpr int64_t kUpdateIntervalUs = 10'000;
 
@@ -31,7 +34,9 @@ void WriteMandate::refresh() {
     const int64_t now_us = monotonic_now_us();
     const WriteRight right = decide_write_right(facts, now_us);
     if (right != WriteRight::lost && facts.until_us != kForEver) {
-        const int64_t until_us = right == WriteRight::held ? facts.until_us : write_right_grace_end_us(facts);
+        const int64_t until_us = right == WriteRight::held
+                                     ? facts.until_us
+                                     : std::min(write_right_grace_end_us(facts), now_us + kMajorityCheckUs);
         if (until_us < end_us_ || !end_.pending()) {
             // Check again at the deadline. Usually the mandate has been extended by then.
             end_us_ = until_us;

@@ -25,12 +25,15 @@ struct WriteRightFacts {
 };
 
 inline constexpr int64_t kWriteRightGraceUs = 2'000'000;
+// After an upgrade, an election first waits for the promises to the former process to end (kUpgradeAbsenceUs).
+inline constexpr int64_t kFirstWriteRightGraceUs = 6'000'000;
 
 // Returns the time until which an expired right counts as `awaited` instead of `lost`.
 constexpr int64_t write_right_grace_end_us(const WriteRightFacts &facts) {
-    const bool just_started = facts.until_us == 0;
-    const int64_t from_us = just_started ? facts.began_us : facts.until_us;
-    return just_started || facts.majority ? from_us + kWriteRightGraceUs : from_us;
+    if (facts.until_us == 0) {
+        return facts.began_us + (facts.majority ? kFirstWriteRightGraceUs : kWriteRightGraceUs);
+    }
+    return facts.until_us + (facts.majority ? kWriteRightGraceUs : 0);
 }
 
 constexpr WriteRight decide_write_right(const WriteRightFacts &facts, int64_t now_us) {
