@@ -393,7 +393,9 @@ void WatchdogCore::renew_mandates() {
     shm_.leads_until_us = leads() ? mandate_.until_us() : 0;
     shm_.address_free_us = leads() ? address_free_now() : kForEver;
     granted_us_ = std::max(granted_us_, mandate_.granted(peers_.self()));
-    shm_.writes_until_us = is_barred() ? 0 : writes_until(granted_us_, leaderless_at());
+    // A right that is withdrawn ends now, and no earlier: workers count their wait for a new one from its end.
+    const int64_t held_until_us = std::min(shm_.writes_until_us.load(), now_us_);
+    shm_.writes_until_us = std::max(held_until_us, is_barred() ? 0 : writes_until(granted_us_, leaderless_at()));
 }
 
 void WatchdogCore::renew_leader_mandate() {

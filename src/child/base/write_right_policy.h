@@ -7,6 +7,7 @@
 
 #include "shm/watchdog_layout.h"
 
+#include <algorithm>
 #include <cstdint>
 
 namespace pgbalancer {
@@ -30,10 +31,10 @@ inline constexpr int64_t kFirstWriteRightGraceUs = 6'000'000;
 
 // Returns the time until which an expired right counts as `awaited` instead of `lost`.
 constexpr int64_t write_right_grace_end_us(const WriteRightFacts &facts) {
-    if (facts.until_us == 0) {
-        return facts.began_us + (facts.majority ? kFirstWriteRightGraceUs : kWriteRightGraceUs);
+    if (facts.majority) {
+        return std::max(facts.began_us + kFirstWriteRightGraceUs, facts.until_us + kWriteRightGraceUs);
     }
-    return facts.until_us + (facts.majority ? kWriteRightGraceUs : 0);
+    return facts.until_us == 0 ? facts.began_us + kWriteRightGraceUs : facts.until_us;
 }
 
 constexpr WriteRight decide_write_right(const WriteRightFacts &facts, int64_t now_us) {

@@ -21,7 +21,7 @@ namespace {
 
 // C-Raft creates two log files of 8 MB, and a third before the first is full.
 constexpr uintmax_t kFreeBytesToStart = 32 << 20;
-// After a start, each entry of the log is one call. A long turn would cost a new leader its role.
+// After a start, each entry of the log is one call. Heartbeats are sent only between turns.
 constexpr size_t kMaxCallsPerTurn = 100;
 
 // Pads a command to a multiple of 8 bytes, because C-Raft loses other entries. The last byte is the padding's length.

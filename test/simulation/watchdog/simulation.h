@@ -185,6 +185,7 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     int64_t paused_until_us_ = 0;
     std::optional<Exit> ends_;
     bool ended_in_order_ = false;
+    int64_t could_write_us_ = 0; // when this program last had the right to write
 
     // The supervisor
     int64_t heard_us_ = 0; // when the last message of the watchdog process arrives
@@ -393,6 +394,12 @@ class Simulation {
                 writers += " " + std::to_string(machine->number_) + " writes to " + std::to_string(to) + ", not to " +
                            std::to_string(primary);
             }
+            // Workers count their wait for a new right from the end of the old one.
+            const int64_t until_us = machine->shm().writes_until_us;
+            if (until_us < machine->could_write_us_) {
+                note_problem("the right to write ends at a time when it was still held");
+            }
+            machine->could_write_us_ = until_us > machine->now_us() ? machine->now_us() : machine->could_write_us_;
         }
         if (leaders > 1 && !has_two_clusters) {
             note_problem("two lead");
@@ -461,6 +468,7 @@ inline void Machine::clear_memory() {
     std::destroy_at(&shm());
     std::construct_at(&shm());
     shm().writes_until_us = 0;
+    could_write_us_ = 0;
 }
 
 inline void Machine::start(std::optional<Bequest> bequest) {

@@ -31,6 +31,7 @@ TEST(the_write_right_is_held_awaited_or_lost) {
         {"just started, no peer found yet", {0, began, false}, began, WriteRight::awaited},
         {"no peer found within two seconds", {0, began, false}, began + 2 * kSecond, WriteRight::lost},
         {"an election after an upgrade", {0, began, true}, began + 4 * kSecond, WriteRight::awaited},
+        {"withdrawn during that election", {began + kSecond, began, true}, began + 4 * kSecond, WriteRight::awaited},
         {"a majority that grants no right", {0, began, true}, began + 6 * kSecond, WriteRight::lost},
     };
     for (const Case &c : cases) {
