@@ -236,6 +236,7 @@ SCENE_TEST(a_short_gap_in_the_mandate_only_delays_writes) {
 
 SCENE_TEST(a_long_gap_in_the_mandate_fails_writes) {
     Cluster scene;
+    scene.harness.pass(6s); // a worker that has just started waits longer
     Caller in_transaction(scene.harness);
     (void)in_transaction.sql("BEGIN");
     (void)in_transaction.sql(kInsert);
