@@ -33,11 +33,12 @@ class Scene:
         self.settings: dict[str, Any] = {}  # for start_session()
         self.on_release: list[Callable[[], object]] = []
         self.takers: list[RawClient] = []  # see take_all_connections()
+        self.crowd: tuple[int, list[RawClient]] | None = None  # a worker and its clients, if a wait has prepared a hand-over
         self.time_limit = "query_timeout"  # the console's name for the limit of this wait
         self.is_console = False  # whether `client` is a client of the console
         self.keeps_own_connection = False  # whether a lost server means only the connection with the held answer
         self.pauser: RawClient | None = None  # a client of the console that has sent PAUSE
-        self._worker_count = workers
+        self.worker_count = workers
         self._workers: list[int] = []
         self._clients: list[RawClient] = []
         self._result: str | None = None
@@ -45,12 +46,12 @@ class Scene:
     # Before the wait
 
     def start(self, **settings: Any) -> None:
-        self.balancer = PgBalancer(self.directory, backends=[(HOST, self.proxy.port)], num_init_children=self._worker_count,
+        self.balancer = PgBalancer(self.directory, backends=[(HOST, self.proxy.port)], num_init_children=self.worker_count,
                                    max_pool=CONNECTIONS, admin_users="postgres", **settings)  # fmt: skip
         self.stack.callback(lambda: print(self.balancer.log_text()[-5000:]))  # shown if the test has failed
         self.stack.callback(self.balancer.stop)
         self.stack.callback(self.proxy.release)
-        await_condition(lambda: len(self.balancer.worker_pids()) == self._worker_count)
+        await_condition(lambda: len(self.balancer.worker_pids()) == self.worker_count)
         self._workers = self.balancer.worker_pids()
         self.console = self.open_console()
 
@@ -86,7 +87,7 @@ class Scene:
         self.on_release.append(rival.close)
 
     def take_all_connections(self) -> None:
-        self.takers = [self.connect() for _ in range(CONNECTIONS * self._worker_count)]
+        self.takers = [self.connect() for _ in range(CONNECTIONS * self.worker_count)]
         for taker in self.takers:
             taker.rows("BEGIN; SELECT 1")
             self.on_release.append(taker.close)

@@ -239,6 +239,8 @@ def unused_database(scene):
     scene.server.query("CREATE DATABASE dropped OWNER app")
     scene.stack.callback(scene.server.query, "DROP DATABASE IF EXISTS dropped WITH (FORCE)")
     scene.on_release.append(scene.connect("dropped").close)
+    if scene.worker_count > 1:
+        scene.crowd = gather_crowd(scene)  # now, because the wait ends after five seconds
     client.send(fe.query("DROP DATABASE dropped"))
     await_condition(lambda: scene.count_at_server("state = 'idle' AND query ~ 'AND NOT datistemplate'"), what="the privilege is checked")
 
@@ -339,17 +341,22 @@ def on_lost_server(scene):
 
 def on_hand_over(scene):
     """The session's worker runs out of server connections, while the other worker has some to spare."""
-    home = scene.worker_of(scene.client)
     if scene.takers:  # only a move can get the session a connection
+        home = scene.worker_of(scene.client)
         for taker in set(scene.takers) - set(scene.clients_at(home, scene.takers)):
             taker.rows("COMMIT")
         return
-    crowd = neighbours(scene, CONNECTIONS + 1, "postgres")
+    home, crowd = scene.crowd or gather_crowd(scene)
     for client in crowd:
         client.send(fe.query("BEGIN; SELECT 1"))
     await_condition(lambda: scene.clients_at(home, crowd) != crowd, what="a client is handed over", interval=0.1)
     for client in crowd:
         client.close()
+
+
+def gather_crowd(scene):
+    """The session's worker, and more idle clients of it than it has server connections."""
+    return scene.worker_of(scene.client), neighbours(scene, CONNECTIONS + 1, "postgres")
 
 
 def neighbours(scene, count, dbname, **parameters):
