@@ -78,6 +78,10 @@ check-system-long: $(PROGRAMS)
 	$(pytest) test/system --ignore=test/system/machines -m "long and not timed" -n $(PYTEST_JOBS) $(PYTEST_ARGS); untimed=$$?; \
 	$(pytest) test/system --ignore=test/system/machines -m timed $(PYTEST_ARGS); timed=$$?; \
 	test $$untimed = 0 -o $$untimed = 5 && test $$timed = 0 -o $$timed = 5
+# A long watchdog test runs up to five pgbalancers and five servers. With more tests at once, their health checks and elections time out.
+ifneq ($(filter watchdog,$(or $(AREA),watchdog)),)
+check-system-long: PYTEST_JOBS = $(shell nproc)
+endif
 # check-system-long also runs these tests.
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/watchdog/test_upgrade.py $(PYTEST_ARGS)
@@ -272,9 +276,7 @@ stage-extensions:
 	@scripts/install-dependencies all postgresql-$(installed_postgres)-postgis-3
 	+@$(thoroughly) check-system AREA="routing state" PYTEST_ARGS='-k "test_extensions or test_own_statements" $(quoted_pytest_args)'
 $(short_areas:%=stage-long-%):
-	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
-# A watchdog test runs up to five pgbalancers and five servers. With more tests at once, their health checks and elections time out.
-stage-long-watchdog stage-ubsan-watchdog: PYTEST_JOBS = $(shell nproc)
+	+@$(thoroughly) check-system-long AREA=$(@:stage-long-%=%)
 stage-long-machines:
 	+@$(MAKE) check-machines
 stage-deb stage-image stage-arm64:
@@ -285,3 +287,5 @@ stage-ubsan:
 	+@$(MAKE) ubsan SANITIZED_TESTS=check-unit
 $(short_areas:%=stage-ubsan-%):
 	+@$(MAKE) ubsan AREA=$(@:stage-ubsan-%=%) PYTEST_JOBS=$(PYTEST_JOBS)
+# With more tests at once, the instrumented watchdogs' elections time out.
+stage-ubsan-watchdog: PYTEST_JOBS = $(shell nproc)
