@@ -255,7 +255,7 @@ def test_a_third_of_all_packets_is_lost(laboratory, hosts):
         lab.switch.lose(30, lab.switch.all_ways())
         began = time.monotonic()
         storm(lab, writers, 30)
-        held = sum(min(reign.until, began + 30) - max(reign.since, began) for reign in lab.addresses.reigns() if reign.until > began)
+        held = sum(max(0, min(reign.until, began + 30) - max(reign.since, began)) for reign in lab.addresses.reigns())
         print(f"{hosts} machines: one had the address for {held:.1f} s of 30")
         assert held > 20 or not repeats_are_quick()
     lab.judge(writers)
