@@ -121,6 +121,7 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<int64_t> leads_until_us{0};
     // Writes are allowed only before this time, because afterwards a peer may promote another node without this
     // instance knowing. kForEver = there are no peers. With use_watchdog, the supervisor starts the value at 0.
+    // A right that is withdrawn ends at the time of its withdrawal, never earlier.
     std::atomic<int64_t> writes_until_us{kForEver};
     // This instance can reach a majority of the pgbalancers, or could half a second ago.
     std::atomic<bool> majority{false};
