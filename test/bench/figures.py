@@ -5,6 +5,7 @@ between two samples of the same cell and the same round, and the median is over 
 two medians.
 """
 
+import math
 import statistics
 from dataclasses import dataclass
 
@@ -43,6 +44,14 @@ class Spread:
     @staticmethod
     def of(values: list[float]) -> "Spread | None":
         return Spread(statistics.median(values), min(values), max(values), len(values)) if values else None
+
+    @staticmethod
+    def of_median(values: list[float]) -> "Spread | None":
+        """The median with its 95 % confidence interval, by the sign test. With up to eight values, that is their whole range."""
+        ordered, count, outside = sorted(values), len(values), 0
+        while sum(math.comb(count, below) for below in range(outside + 2)) <= 0.025 * 2**count:
+            outside += 1
+        return Spread(statistics.median(ordered), ordered[outside], ordered[-1 - outside], count) if values else None
 
 
 @dataclass(frozen=True)
@@ -86,7 +95,7 @@ class Samples:
 
     def ratio(self, cell: str, proxy: str, yardstick: str, figure: str) -> Spread | None:
         """proxy ÷ yardstick, within the round."""
-        return Spread.of([a / b for a, b in self._pairs((cell, proxy), (cell, yardstick), figure)])
+        return Spread.of_median([a / b for a, b in self._pairs((cell, proxy), (cell, yardstick), figure)])
 
     def difference(self, one: tuple[str, str], other: tuple[str, str], figure: str) -> Spread | None:
         """The figure of one (cell, proxy) minus that of another, within the round."""

@@ -13,7 +13,7 @@ import chart  # noqa: E402
 import shop_logs  # noqa: E402
 from crowd import Client, error_text, first_value, message  # noqa: E402
 from figures import Samples, cpu_verdict, freshness_verdicts, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
-from figures import application_verdicts, shop_verdicts  # noqa: E402
+from figures import Spread, application_verdicts, shop_verdicts  # noqa: E402
 from throughput import PgbenchFailed, parse_pgbench  # noqa: E402
 
 CELLS = [f"{protocol}-{clients}" for protocol in ("simple", "extended", "prepared") for clients in (16, 48)]
@@ -31,6 +31,13 @@ def rounds_at(ratios, rounds=7):
             floor = 10.0 + 5 * number
             taken += [sample(cell, "floor", number, floor), sample(cell, "pgbalancer", number, floor * ratio)]
     return taken
+
+
+class ConfidenceIntervals(unittest.TestCase):
+    def test_the_ranks_are_those_of_the_sign_test(self):
+        for count, ranks in {1: (1, 1), 7: (1, 7), 8: (1, 8), 9: (2, 8), 20: (6, 15), 40: (14, 27), 100: (40, 61)}.items():
+            found = Spread.of_median(list(range(count, 0, -1)))
+            self.assertEqual((found.low, found.high), ranks)
 
 
 class Applications(unittest.TestCase):

@@ -5,6 +5,8 @@ import statistics
 from collections.abc import Callable
 from typing import TypeVar
 
+from figures import Spread
+
 Pooler = TypeVar("Pooler")
 
 
@@ -14,6 +16,7 @@ def compared_row(name: str, poolers: list[Pooler], measure: Callable[[Pooler], f
     for _ in range(rounds):
         for pooler in random.sample(poolers, 2):
             found[pooler].append(measure(pooler))
-    ratios = [ours / theirs for theirs, ours in zip(*found.values())]
+    ratio = Spread.of_median([ours / theirs for theirs, ours in zip(*found.values())])
+    assert ratio, "no round was asked for"
     medians = " | ".join(f"{statistics.median(figures):.2f} {unit}" for figures in found.values())
-    return f"| {name} | {medians} | {statistics.median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f}) |"
+    return f"| {name} | {medians} | {ratio.median:.2f} ({ratio.low:.2f}–{ratio.high:.2f}) |"

@@ -22,6 +22,7 @@ _TITLES = {"pgpool": "pgpool-II", "haproxy": "HAProxy"}
 _RATIOS = ["Throughput", "Pooler CPU", "Server CPU"]
 _SERVER_CPU = "Server CPU µs per transaction"
 # The cells app-… that the document shows.
+_SPREADS = "Median (minimum–maximum; for a ratio, the median's 95 % confidence interval)."
 _APPLICATIONS = {
     "copy-out": "COPY of 1 MB",
     "dynamic": "A function with dynamic SQL",
@@ -189,7 +190,7 @@ def _head(run: dict) -> str:
     options = run["options"]
     return _origin(run) + (
         f"To the server over {options['transport']}; {options['workers']} workers; {options['rounds']} rounds of "
-        f"{options['seconds']} s; pgbench -S, scale {options['scale']}. Median (minimum–maximum).\n"
+        f"{options['seconds']} s; pgbench -S, scale {options['scale']}. {_SPREADS}\n"
     )
 
 
@@ -298,7 +299,7 @@ def _applications(run: dict) -> str:
     options = run["options"]
     head = _origin(run) + (
         f"To the server over {options['transport']}; {options['workers']} workers; {options['rounds']} rounds of "
-        f"{options['seconds']} s. Median (minimum–maximum).\n"
+        f"{options['seconds']} s. {_SPREADS}\n"
     )
     return "\n".join([head, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
 
@@ -442,7 +443,7 @@ def _single_figures(run: dict) -> list[list[str]]:
     routing = run.get("routing") or {"samples": [], "sent": []}
     added = [Samples(routing["samples"]).difference((cell, "routing"), (cell, "one"), "cpu_us") for cell in routing["sent"]]
     if medians := [more.median for more in added if more]:
-        rows.append(["Pooler CPU to route a read to a standby", f"{min(medians):.0f} to {max(medians):.0f} µs"])
+        rows.append(["Pooler CPU to route a read to a standby", f"up to {max(medians):.0f} µs"])
     for row in (run.get("freshness") or {}).get("fresh-stale", []):
         rows.append([f"Stale reads with `read_your_writes = {row['mode']}`", f"{row['stale']} of {row['reads']}"])
     return rows
