@@ -59,7 +59,8 @@ struct Leftovers {
     bool has_state;         // which DISCARD ALL removes
     bool has_lasting_state; // which it does not remove
     bool has_temp_objects;
-    bool has_locks; // a statement may have taken an advisory lock
+    bool has_locks;         // a statement may have taken an advisory lock
+    bool has_unprobed_code; // a function or a trigger may have run during a pin, when no probe follows
 };
 
 class Borrower : public Endpoint {

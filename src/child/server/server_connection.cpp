@@ -599,6 +599,13 @@ void ServerConnection::abandon() {
     if (transaction_status() != 'I') {
         clean_up("ROLLBACK");
     }
+    if (left.has_unprobed_code && !settings_.has_temp_schema()) { // the reset would leave such a schema in place
+        submit({.sql = "SELECT pg_catalog.pg_my_temp_schema()"}, [this](OwnAnswer &answer) {
+            if (!answer.is_lost && !answer.text().starts_with('0')) {
+                note_temp_schema();
+            }
+        });
+    }
     if (left.has_state) {
         send_reset();
     }

@@ -379,7 +379,8 @@ Leftovers Session::leftovers(const ServerConnection &server) const {
             .has_lasting_state =
                 (pins_ & (kPinnedByLoad | kPinnedByUnknown)) != 0 || traces.ever_had(kPinLoad | kPinSession),
             .has_temp_objects = traces.ever_had(kPinTempObject),
-            .has_locks = traces.ever_had(kPinAdvisoryLock)};
+            .has_locks = traces.ever_had(kPinAdvisoryLock),
+            .has_unprobed_code = pins_ != kNotPinned && traces.ever_had(kOpaque)};
 }
 
 // Gives up all that a session which has ended waits for, or has at a server.

@@ -311,6 +311,24 @@ def test_temporary_schema_of_another_session_is_not_met(one_server, same, statem
     assert sqlstates(replies[4]) == ["0A000"]
 
 
+@pytest.mark.parametrize("statement", ["REFRESH MATERIALIZED VIEW CONCURRENTLY totals", "SELECT work()", "INSERT INTO items VALUES (1)"])
+def test_temporary_schema_of_a_pinned_session_that_has_left_is_not_met(one_server, cluster, dbname, statement):
+    """Each statement uses a temporary table without naming one."""
+    body = "LANGUAGE plpgsql AS 'BEGIN CREATE TEMP TABLE t (a int); DROP TABLE t; RETURN NULL; END'"
+    setup = (
+        "CREATE MATERIALIZED VIEW totals AS SELECT 1 AS a; CREATE UNIQUE INDEX ON totals (a); CREATE TABLE items (a int);"
+        f"CREATE FUNCTION work() RETURNS int {body}; CREATE FUNCTION react() RETURNS trigger {body};"
+        "CREATE TRIGGER react AFTER INSERT ON items EXECUTE FUNCTION react()"
+    )
+    cluster.primary.query(setup, dbname=dbname, user="app")
+    with connected(one_server, dbname) as earlier:
+        earlier.rows("DECLARE pin CURSOR WITH HOLD FOR SELECT 1")
+        earlier.rows(statement)
+    with connected(one_server, dbname) as later:
+        later.rows("SET search_path TO pg_temp")
+        assert later.rows("SELECT pg_my_temp_schema()") == [[b"0"]]
+
+
 # Waiting and limits
 
 SOON = "2s" if is_sanitized() else "300ms"  # a login waits no longer, either
