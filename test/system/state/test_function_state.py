@@ -271,16 +271,20 @@ def test_a_change_at_the_server_is_noticed_when_the_database_is_used(make_balanc
         "stable_at_rest": (harmless, ENTER, CALL, False),
         "trigger_fired": (WAYS["trigger"][0].replace(TRIGGER, ""), TRIGGER, VISIT, True),
     }
-    balancer = make_balancer(num_init_children=1, max_pool=24)
+    balancer = make_balancer(num_init_children=1, max_pool=24, log_min_messages="debug1")
     backends = "SELECT pid FROM pg_stat_activity WHERE datname = ANY (%s) AND application_name = 'early'"
     with contextlib.ExitStack() as stack:
-        callers = {}
+        callers, old = {}, set()
         for name, (before, change, statement, early) in cases.items():
             stack.enter_context(cluster.database(name))
             cluster.primary.query(TENANTS + before, dbname=name, user="app")
             callers[name] = caller = stack.enter_context(balancer.connect(dbname=name, application_name="early"))
             await_catalog_facts(cluster, caller)
             caller.execute(statement)
+            # A connection that opens after the change may open after it is noticed, and then stays.
+            opened = cluster.primary.query(backends, [[name]])
+            assert opened, name
+            old.update(opened)
             cluster.primary.query(change, dbname=name, user="app")
             if early:
                 caller.execute(statement)
@@ -288,13 +292,12 @@ def test_a_change_at_the_server_is_noticed_when_the_database_is_used(make_balanc
         next_session = stack.enter_context(balancer.connect(dbname="in_use", application_name="next"))
         with next_session.transaction():
             next_session.execute("SELECT nothing('')")
-            balancer.query("SELECT 1", dbname="in_use", application_name="early")
-            old = set(cluster.primary.query(backends, [list(cases)]))
 
             def are_closed():
                 for caller in callers.values():
                     caller.execute("SELECT 1")
-                return not old & set(cluster.primary.query(backends, [list(cases)]))
+                is_noticed = "database in_use: functions have changed" in balancer.log_text()
+                return is_noticed and not old & set(cluster.primary.query(backends, [list(cases)]))
 
             await_condition(are_closed, 5, "the connections are closed")
         assert tenants(next_session) == []
