@@ -109,7 +109,7 @@ def test_a_hidden_write_in_a_read_of_a_busy_table_is_rolled_back(client, oracle)
     assert oracle.rows("SELECT FROM visits WHERE note = 'hidden'") == []
 
 
-@pytest.mark.parametrize("shapes, reason", [(1, "write"), (30, "write"), (100, "unreadable")])
+@pytest.mark.parametrize("shapes, reason", [(1, "write"), (30, "write"), (100, "write"), (1500, "unreadable")])
 def test_a_large_insert_holds_only_its_table(client, shapes, reason):
     rows = [f"((SELECT '{'x' * 100}' AS c{number % shapes}))" for number in range(3000)]
     assert read(client, fe.query("INSERT INTO visits VALUES " + ", ".join(rows))) == Read([], "primary", reason)
