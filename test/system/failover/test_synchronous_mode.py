@@ -280,7 +280,13 @@ def test_the_loss_limit_applies_if_commits_are_asynchronous_by_default(moving, g
     assert ("synchronous_commit is off" in checked.stdout + checked.stderr) == (place != "nowhere")
     os.kill(worker_process(moving.primary, "walsender"), signal.SIGSTOP)
     moving.primary.query("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
-    await_condition(lambda: (forecast(balancer)["lost_bytes"] or 0) > 2000000 or "lag_below" in str(forecast(balancer)))
+
+    def foresees_the_outcome():
+        """The limit also applies until the superuser has read the defaults, for up to ten seconds after the start."""
+        told = forecast(balancer)
+        return place != "nowhere" if "lag_below" in str(told) else place == "nowhere" and (told["lost_bytes"] or 0) > 2000000
+
+    await_condition(foresees_the_outcome, 30)
     moving.primary.kill()
     expected = r"succeeded.* \d{7} bytes of WAL are lost" if place == "nowhere" else "failover_require_lag_below"
     assert re.search(expected, await_outcome(balancer, "failover"))
