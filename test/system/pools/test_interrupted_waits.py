@@ -5,6 +5,7 @@ A function for each wait brings a session into that wait, and returns once the w
 
 import itertools
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -79,7 +80,9 @@ def send_to_locked_table(scene, *messages):
 
 def full_server_socket(scene):
     send_to_locked_table(scene, fe.extended(LOCKED_READ), fe.flush())
-    scene.send_until_full(fe.extended(f"{OWN_SETTING}, length($1)", [b"x" * 40_000_000]) + fe.sync())
+    # Three TCP connections lead to the server, and the kernel may enlarge their buffers up to these limits.
+    buffers = sum(int(Path("/proc/sys/net/ipv4", name).read_text().split()[-1]) for name in ("tcp_rmem", "tcp_wmem"))
+    scene.send_until_full(fe.extended(f"{OWN_SETTING}, length($1)", [b"x" * (3 * buffers + 4_000_000)]) + fe.sync())
 
 
 def full_reply_queue(scene):
