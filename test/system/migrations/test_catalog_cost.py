@@ -295,6 +295,11 @@ def readers_in_all_workers(balancer, dbname: str):
         yield readers
 
 
+def history_of(server, dbname: str) -> str:
+    """When the server logged what in this database."""
+    return "\n".join(line[:160] for line in server.log_text().splitlines() if f"@{dbname}/" in line)
+
+
 @pytest.mark.parametrize("workers", [2, 16])
 def test_ddl_causes_one_catalog_query_for_all_workers(session_directory, logged, workers):
     dbname = make_database(logged)
@@ -309,7 +314,7 @@ def test_ddl_causes_one_catalog_query_for_all_workers(session_directory, logged,
             readers[0].rows(ddl)
             for reader in readers:
                 await_condition(lambda: route_of(reader, read) == ON_STANDBY, 30, read)
-            assert catalog_queries(logged.primary)[dbname] == number, ddl
+            assert catalog_queries(logged.primary)[dbname] == number, f"{ddl}\n{history_of(logged.primary, dbname)}\n{balancer.log_text()}"
 
 
 BUSY_SCHEMA = f"""
