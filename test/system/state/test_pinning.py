@@ -259,10 +259,9 @@ def test_an_insert_ties_until_the_catalog_says_that_it_need_not(two_servers, dbn
     """Once somebody has asked for lastval(), and as long as it is not known whether the table draws from a sequence."""
     with connected(two_servers, dbname) as client, connected(two_servers, dbname) as other:
         other.query("SELECT lastval()")
-        client.query("CREATE TABLE plain (a int)")
 
         def tied():
-            client.query("ALTER TABLE plain ALTER a SET DEFAULT 1")  # what is known of the catalog is out of date
+            client.query("DROP TABLE IF EXISTS plain; CREATE TABLE plain (a int)")  # unknown until the catalog is read again
             client.query("INSERT INTO plain VALUES (1)")
             return pin_reasons(two_servers, dbname) == ["sequence"]
 
