@@ -92,7 +92,10 @@ def cost_of(site, dbname, requests):
         explained = "EXPLAIN ROUTE INSERT INTO plain_log VALUES (1)"
         await_condition(lambda: a.rows("SELECT 1") and a.rows(explained)[0][5] is None, 30, "the catalog is read")
         play([a, b], 10)
-        for _ in range(5):  # again if the periodic check of the catalog falls into the rounds
+
+        def undisturbed_cost():
+            """None if the periodic check of the catalog falls into the rounds, because its rows would count."""
+            play([a, b], 1)  # a check that is due runs now
             logs = ServerLogs(cluster, dbname)
             play([a, b], 1)
             counted = ServerLogs(cluster, dbname)
@@ -100,9 +103,9 @@ def cost_of(site, dbname, requests):
             play([a, b], 5)
             [(rows,)] = cluster.primary.query(ROWS, [dbname])
             own = [text for text in counted.statements() if text not in sent and not is_replayed_set(text)]
-            if logs.count("SELECT 'functions'") == 0:
-                break
-        return own, rows
+            return (own, rows) if logs.count("SELECT 'functions'") == 0 else None
+
+        return await_condition(undisturbed_cost, 60)
 
 
 def test_own_statements_and_rows_are_the_same_with_40_and_4000_tables(site):
