@@ -230,7 +230,8 @@ def _stress(balancer, dbname, seconds):
         session.start()
     end = time.monotonic() + seconds
     dice = random.Random(1)
-    while time.monotonic() < end and not any(s.problem for s in sessions):
+    # On a busy machine, the first hit can take longer than `seconds`.
+    while time.monotonic() < end + (0 if any(s.cancelled for s in victims) else 30) and not any(s.problem for s in sessions):
         cancel(balancer, dice.choice(victims).client.key)
         time.sleep(dice.random() * 0.01)
     stop.set()
