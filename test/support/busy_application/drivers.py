@@ -18,6 +18,7 @@ from ..waiting import PATIENCE
 
 _HERE = Path(__file__).resolve().parent
 _SECONDS_FOR_A_REPLY = 30
+_SECONDS_FOR_A_START = 90  # java compiles its program before it replies for the first time
 
 Message = dict[str, Any]
 
@@ -71,12 +72,12 @@ class Programs:
         assert process.stdin and process.poll() is None, f"the program of {driver.name} has ended with {process.returncode}"
         os.write(process.stdin.fileno(), json.dumps(message).encode() + b"\n")
 
-    def receive(self) -> list[Message]:
+    def receive(self, seconds: int = _SECONDS_FOR_A_REPLY) -> list[Message]:
         """Waits for at least one reply. Raises TimeoutError if none comes."""
         drivers = {process.stdout.fileno(): driver for driver, process in self._processes.items() if process.stdout}
         replies: list[Message] = []
         while not replies:
-            ready = select.select(list(drivers), [], [], _SECONDS_FOR_A_REPLY * PATIENCE)[0]
+            ready = select.select(list(drivers), [], [], seconds * PATIENCE)[0]
             if not ready:
                 raise TimeoutError("no driver answers")
             for pipe in ready:
@@ -93,4 +94,4 @@ class Programs:
             self.send(driver, message)
         replies = 0
         while replies < len(DRIVERS):
-            replies += len(self.receive())
+            replies += len(self.receive(_SECONDS_FOR_A_START))

@@ -111,6 +111,7 @@ def play(run, late_pair):
 
 
 @pytest.mark.parametrize("seed", [0, 7])
+@pytest.mark.timeout(240)
 def test_drivers_get_what_they_would_directly(play, seed):
     play(seed)
 
