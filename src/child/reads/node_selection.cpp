@@ -150,9 +150,11 @@ bool choose_route(Session &session, RoutingNeed &need, size_t bytes) {
         note_route(memory, route, nodes);
     }
     session.node_choice.choose(route, nodes.primary(), bytes, need.only_reads() && session.transaction.none());
-    // A busy table takes only this read to the primary, and the transaction stays deferred.
+    // A busy table takes only this read to the primary, and the transaction stays deferred. But with pg_temp in the
+    // search path, a read can create the temporary schema, which belongs to its transaction.
     if (session.transaction.deferred() && need.standby && !need.opens_on_primary && route.node >= 0 &&
-        (route.table != kNoTable || precedes_custom_setting(session, need, route.reason))) {
+        (route.table != kNoTable || precedes_custom_setting(session, need, route.reason)) &&
+        !session.settings.searches_temp_schema()) {
         session.node_choice.choose_as_read(bytes);
     }
     session.transaction.note_read(session.node_choice.is_chosen() && need.queries);

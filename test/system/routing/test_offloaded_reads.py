@@ -12,6 +12,7 @@ from support.balancer import PgBalancer
 from support.freshness import SETTINGS, Read, answer_in, await_standby, catch_up, pause_replay, read
 from support.paths import postgres_major
 from support.raw_client import connected
+from support.waiting import await_catalog
 
 pytestmark = pytest.mark.pooler_only
 
@@ -94,6 +95,31 @@ def test_a_busy_table_takes_only_its_own_read_to_the_primary(client, oracle, beg
     client.rows("INSERT INTO visits VALUES ('undone')")
     client.rows("ROLLBACK")
     assert oracle.rows(f"{count} WHERE note = 'undone'") == [[b"0"]]
+
+
+def test_a_read_that_creates_the_temporary_schema_runs_in_its_transaction(client):
+    for sql in "INSERT INTO visits VALUES ('busy')", "SET search_path = pg_temp", "BEGIN":
+        client.rows(sql)
+    request = fe.query("SELECT current_schema() ~ 'pg_temp' FROM public.visits LIMIT 1")
+    assert read(client, request) == Read([[b"t"]], "primary", "read your writes: visits")
+    refusal = sqlstates(client.query("PREPARE TRANSACTION 'temporary'"))
+    client.query("ROLLBACK PREPARED 'temporary'")
+    assert refusal == ["0A000"]
+
+
+def test_the_temporary_schema_is_created_in_its_transaction_although_a_custom_setting_is_left_over(session_directory, target, pair):
+    balancer = PgBalancer(session_directory, pair, num_init_children=1, backend_weight1=0)
+    try:
+        with connected(balancer, DBNAME) as earlier, connected(balancer, DBNAME) as later:
+            await_catalog(earlier, "items")
+            earlier.rows("SET app.tenant = 'a'")
+            for sql in "SET search_path = pg_temp", "BEGIN", "SELECT current_schema()":
+                later.rows(sql)
+            refusal = sqlstates(later.query("PREPARE TRANSACTION 'temporary'"))
+            later.query("ROLLBACK PREPARED 'temporary'")
+    finally:
+        balancer.stop()
+    assert refusal == ["0A000"]
 
 
 def test_a_read_of_a_busy_table_waits_for_a_lock_only_once(client, oracle):
