@@ -52,11 +52,12 @@ def upgrade_at(balancer, step):
             """The two clients take turns with an open transaction. For an old one, the upgrade would wait without a hold."""
             nonlocal obstacle, probe
             probe.send(fe.query("BEGIN; SELECT 1"))
-            if probe.is_silent(0.1) or not probe.receive_ready():
-                return True
-            obstacle.rows("COMMIT")
-            obstacle, probe = probe, obstacle
-            return False
+            while not probe.is_silent(0.1):  # pgbalancer may answer the BEGIN, and hold only the SELECT
+                if probe.receive().kind == b"Z":
+                    obstacle.rows("COMMIT")
+                    obstacle, probe = probe, obstacle
+                    return False
+            return True
 
         with start_upgrade(balancer, "-t", "20") as command:
             if step == "waiting":
