@@ -162,11 +162,14 @@ def test_a_leader_whose_wal_is_gone_is_copied_anew(sites):
     primary.query("ALTER SYSTEM SET wal_keep_size = 0")
     primary.query("ALTER SYSTEM SET max_slot_wal_keep_size = 0")
     primary.query("SELECT pg_reload_conf()")
-    for count in 1, 2, 3:
+    for _ in range(3):
         primary.query("INSERT INTO written VALUES (1)")
         primary.query("SELECT pg_switch_wal()")
-        await_condition(lambda: sites.a.nodes[1].scalar("SELECT count(*) FROM written") == count)
+        switched = primary.scalar("SELECT pg_current_wal_flush_lsn()")
+        # The standby has no slot, so it needs the whole segment before the checkpoint removes it.
+        await_condition(lambda: sites.a.nodes[1].scalar("SELECT pg_last_wal_receive_lsn() >= %s::pg_lsn", [switched]))
         primary.query("CHECKPOINT")
+    primary.query("ALTER SYSTEM RESET wal_keep_size")  # the base backup also ends a segment and makes a checkpoint
     primary.query("ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'")
     primary.query("SELECT pg_reload_conf()")
     sites.link.slow_text = b"has already been removed"  # until this error arrives, the WAL receiver shows as streaming
