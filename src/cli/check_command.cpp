@@ -14,6 +14,7 @@
 #include "common/text.h"
 #include "common/tls_credentials.h"
 #include "common/unique_fd.h"
+#include "config.h"
 #include "config/other_site.h"
 #include "config/pool_capacity.h"
 #include "failover/citus.h"
@@ -25,12 +26,14 @@
 #include "main/process/listeners.h"
 #include "main/process/subprocess.h"
 #include "main/service.h"
+#include "main/storage/state_file.h"
 #include "pgclient/connection.h"
 #include "pgclient/instances.h"
 #include "pgclient/logins.h"
 #include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
 #include "shm/names.h"
+#include "watchdog/watchdog.h"
 
 #include <algorithm>
 #include <array>
@@ -665,6 +668,23 @@ class ClusterCheck {
     _exit(0);
 }
 
+// Prints what is wrong with the state in work_dir. Other accounts than the directory's owner cannot read that state.
+bool check_stored_files(const Config &config) {
+    struct stat directory{};
+    if (stat(config.work_dir.c_str(), &directory) != 0 || (geteuid() != 0 && geteuid() != directory.st_uid)) {
+        return true;
+    }
+    std::vector<std::string> problems{state_file_advice(config.work_dir)};
+    if constexpr (PGBALANCER_HAS_WATCHDOG != 0) {
+        problems.push_back(config.use_watchdog ? member_record_advice(config.work_dir) : "");
+    }
+    std::erase(problems, "");
+    for (const std::string &problem : problems) {
+        fprintf(stderr, "%s\n", problem.c_str());
+    }
+    return problems.empty();
+}
+
 } // namespace
 
 std::string configured_node_label(const BackendConfig &backend) {
@@ -753,7 +773,7 @@ int run_check(const CommandLine &line) {
     const auto &config = load.config;
     if (!config || !succeeded(become_service_account(*config, AccountPurpose::check)) ||
         !check_configured_files(*config) || !succeeded(load_resolv_conf(config->resolv_conf)) ||
-        !succeeded(check_virtual_address(*config))) {
+        !succeeded(check_virtual_address(*config)) || !check_stored_files(*config)) {
         return kExitDoNotRestart;
     }
     const std::vector<std::string> problems = find_setup_problems(*config);

@@ -7,6 +7,7 @@
 #include "cli/services/member_request.h"
 #include "cli/services/server_service.h"
 #include "common/clock.h"
+#include "common/files.h"
 #include "ipc/operation_hints.h"
 #include "main/process/subprocess.h"
 #include "main/requests/control_socket.h"
@@ -103,9 +104,9 @@ class HandOver {
     }
 
     void remove_standby_signal() const {
-        const std::string path = server_.data_directory + "/standby.signal";
-        if (!server_.data_directory.empty() && unlink(path.c_str()) != 0 && errno != ENOENT) {
-            fmt::print(stderr, "could not remove \"{}\": {}\n", path, strerror(errno));
+        const std::string &data = server_.data_directory;
+        if (const Status removed = data.empty() ? Ok{} : remove_file(data + "/standby.signal"); !removed) {
+            fmt::print(stderr, "{}\n", removed.error().message);
         }
     }
 

@@ -209,9 +209,7 @@ class JoinCommand {
         return own == nullptr || !(own->is_at_caller || own->name == request->name);
     }
 
-    Status delete_record() const {
-        return unlink(record_path_.c_str()) == 0 ? Status(Ok{}) : system_error("could not delete", record_path_);
-    }
+    Status delete_record() const { return remove_file(record_path_); }
 
     Status save_record() const {
         const Status room = create_parent_directory(record_path_);

@@ -8,9 +8,49 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
 #include <sys/stat.h>
 
 namespace pgbalancer {
+
+namespace {
+
+enum class Durability { synced, scratch };
+
+// Like PostgreSQL, accepts a directory that this account cannot open, or whose file system cannot sync directories.
+bool sync_path(const char *path) {
+    const UniqueFd fd(open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+    return (fd && fsync(fd.get()) == 0) || errno == EACCES || errno == EINVAL;
+}
+
+bool sync_parent(const std::string &path) {
+    const std::filesystem::path parent = std::filesystem::path(path).parent_path();
+    return sync_path(parent.empty() ? "." : parent.c_str());
+}
+
+// Fills the new file `fresh`, which is open as `fd`, and puts it in the place of `path`. The content reaches the disk
+// before the name does, or a power failure could leave an empty file. Sets errno if it fails.
+bool put_in_place(int fd, const std::string &fresh, const std::string &path, std::string_view text,
+                  Durability durability) {
+    const bool syncs = durability == Durability::synced;
+    if (fd < 0 || !write_all(fd, text) || (syncs && fsync(fd) != 0) || rename(fresh.c_str(), path.c_str()) != 0) {
+        const int error = errno;
+        unlink(fresh.c_str());
+        errno = error;
+        return false;
+    }
+    return !syncs || sync_parent(path);
+}
+
+Status replace_own_file(const std::string &path, std::string_view text, mode_t mode, Durability durability) {
+    const std::string fresh = path + ".new";
+    // Do not reuse a leftover file, which may have another owner and other permissions.
+    unlink(fresh.c_str());
+    const UniqueFd fd(open(fresh.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
+    return put_in_place(fd.get(), fresh, path, text, durability) ? Status(Ok{}) : system_error("could not write", path);
+}
+
+} // namespace
 
 // ---- pgbalancer's own files in work_dir ----
 
@@ -32,20 +72,24 @@ Result<std::optional<std::string>> read_file_text(const std::string &path) {
         }
         text.append(chunk, n < 0 ? 0 : static_cast<size_t>(n));
     }
-    return make_error("\"{}\" is too large", path);
+    return make_error("could not read \"{}\": the file is too large", path);
 }
 
 Status replace_file(const std::string &path, std::string_view text, mode_t mode) {
-    const std::string fresh = path + ".new";
-    // Do not reuse a leftover file, which may have another owner and other permissions.
-    unlink(fresh.c_str());
-    const UniqueFd fd(open(fresh.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
-    if (!fd || !write_all(fd.get(), text) || rename(fresh.c_str(), path.c_str()) != 0) {
-        const Error error = system_error("could not write", path);
-        unlink(fresh.c_str());
-        return error;
-    }
-    return Ok{};
+    return replace_own_file(path, text, mode, Durability::synced);
+}
+
+Status replace_scratch_file(const std::string &path, std::string_view text, mode_t mode) {
+    return replace_own_file(path, text, mode, Durability::scratch);
+}
+
+Status remove_file(const std::string &path) {
+    const bool is_gone = unlink(path.c_str()) == 0 ? sync_parent(path) : errno == ENOENT;
+    return is_gone ? Status(Ok{}) : system_error("could not remove", path);
+}
+
+Status sync_entry(const std::string &path) {
+    return sync_path(path.c_str()) && sync_parent(path) ? Status(Ok{}) : system_error("could not sync", path);
 }
 
 // ---- Files that people edit ----
@@ -91,13 +135,17 @@ Status replace_edited_file(const std::string &path, std::string_view text) {
     struct stat old{};
     const bool keeps_owner = stat(path.c_str(), &old) != 0 || (fchown(fd.get(), old.st_uid, old.st_gid) == 0 &&
                                                                fchmod(fd.get(), old.st_mode & 07777) == 0);
-    if (!keeps_owner || !write_all(fd.get(), text) || fsync(fd.get()) != 0 ||
-        rename(temporary.c_str(), path.c_str()) != 0) {
-        const int error = errno;
-        unlink(temporary.c_str());
-        return Error{strerror(error)};
+    return put_in_place(keeps_owner ? fd.get() : -1, temporary, path, text, Durability::synced)
+               ? Status(Ok{})
+               : Error{strerror(errno)};
+}
+
+Status write_file(const FileWrite &write) {
+    if (!write.is_edited) {
+        return replace_file(write.path, write.text, 0600);
     }
-    return Ok{};
+    const Status written = replace_edited_file(write.path, write.text);
+    return written ? written : make_error("cannot write \"{}\": {}", write.path, written.error().message);
 }
 
 std::string_view without_byte_order_mark(std::string_view text) {

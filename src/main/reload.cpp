@@ -2,7 +2,6 @@
 // backend_discovery reports, sends the result to every child, and reports when all have answered.
 #include "child/credentials.h"
 #include "common/clock.h"
-#include "common/files.h"
 #include "common/log.h"
 #include "common/privileges.h"
 #include "common/result.h"
@@ -40,8 +39,8 @@ struct ReloadResult {
 namespace {
 
 // Returns the overrides file's text with `changes` merged in. Writes nothing.
-Result<std::string> with_changes(const std::string &path, const std::string &changes) {
-    const auto present = read_file_text(path);
+Result<std::string> with_changes(const StoredFiles &stored, const std::string &path, const std::string &changes) {
+    const auto present = stored.read(path);
     if (!present) {
         return present.error();
     }
@@ -114,21 +113,22 @@ std::string change_text(const ParameterChange &change) {
 }
 
 // Reads the file that `running` came from, and the operators' overrides (config/config_loader.h). `changes` are new
-// overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
-// and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
+// overrides, which go to `stored` if the resulting configuration and the files that it names are valid. Logs every
+// problem and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
 Result<ReloadResult> reload_configuration(const Config &running, const ConfigLayers &layers, const std::string &changes,
-                                          const ClusterOperations &operations) {
+                                          const ClusterOperations &operations, StoredFiles &stored) {
     if (!changes.empty() && running.work_dir.empty()) {
         return Error{"changes cannot be stored, because work_dir is not set; edit the file, or use the console's SET"};
     }
     const std::string path = overrides_path(running.work_dir);
-    const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
+    const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(stored, path, changes);
     if (!overrides) {
         log_at(LogLevel::error, "reload: {}", overrides.error().message);
         return overrides.error();
     }
     const std::string members = members_text(running.members);
-    ConfigLoad load = reload_config_file(running, layers, changes.empty() ? nullptr : &overrides.value(), &members);
+    ConfigLoad load =
+        reload_config_file(running, layers, changes.empty() ? stored.unwritten(path) : &overrides.value(), &members);
     for (const ConfigProblem &problem : load.problems) {
         log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "{}",
                to_string(problem));
@@ -150,12 +150,15 @@ Result<ReloadResult> reload_configuration(const Config &running, const ConfigLay
     }
     accept_user_list(*load.config);
     auto reloaded = seal_unless_needed(running, load, operations);
-    const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
+    const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : stored.check_writable(path);
     if (!reloaded || !kept) {
         Error error = reloaded ? kept.error() : reloaded.error();
         error.message += "; nothing was changed";
         log_at(LogLevel::error, "reload: {}", error.message);
         return error;
+    }
+    if (!changes.empty()) {
+        stored.replace(path, *overrides);
     }
     if (const LogOptions log = log_options(reloaded->config); !log_configure(log)) {
         log_at(LogLevel::error,
@@ -217,7 +220,7 @@ Result<ReloadResult> reload_members(const Config &running, ConfigLayers layers,
 Status Supervisor::reload(const std::string &changes) {
     notify_reloading();
     free_node_slots();
-    auto reloaded = reload_configuration(config_, parts_.config_layers, changes, operations_);
+    auto reloaded = reload_configuration(config_, parts_.config_layers, changes, operations_, files_);
     if (reloaded) {
         for (const BackendConfig &backend : config_.backends) {
             if (is_changed(changes, fmt::format("backend_weight{}", backend.id))) {
@@ -233,12 +236,6 @@ Status Supervisor::reload(const std::string &changes) {
     }
     notify_ready(fmt::format("serving on {}", parts_.listeners.description()));
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
-}
-
-// After a power failure, a primary that has become a standby must not be found without the change that explains it.
-Status Supervisor::configure_durably(const std::string &changes) {
-    const Status applied = reload(changes);
-    return applied ? sync_file(overrides_path(config_.work_dir)) : applied;
 }
 
 Status Supervisor::set(const std::string &change) {
@@ -364,15 +361,10 @@ std::string Supervisor::outdated() const {
 
 // ---- Members that backend_discovery reports ----
 
-// Saves config.members in work_dir for the next start. A failure is logged.
+// Saves config.members in work_dir for the next start.
 void Supervisor::store_members(const Config &config) {
-    if (config.work_dir.empty()) {
-        return;
-    }
-    if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
-        log_at(LogLevel::warning,
-               "could not save the list of discovered nodes, so a restart must discover them again: {}",
-               kept.error().message);
+    if (!config.work_dir.empty()) {
+        files_.replace(members_path(config.work_dir), members_text(config.members));
     }
 }
 

@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
+#include "common/files.h"
 #include "common/log.h"
 #include "config/other_site.h"
 #include "failover/commands.h"
@@ -320,10 +321,10 @@ Status ask_server_guard(const std::string &work_dir) {
 Status set_pending_start(const std::string &work_dir, bool is_pending) {
     const std::string path = pending_start_path(work_dir);
     if (!is_pending) {
-        return unlink(path.c_str()) == 0 || errno == ENOENT ? Status(Ok{}) : system_error("could not remove", path);
+        return remove_file(path);
     }
     const UniqueFd file(open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0644));
-    return file || errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
+    return file ? sync_entry(path) : errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
 }
 
 } // namespace pgbalancer

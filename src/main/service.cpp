@@ -3,6 +3,7 @@
 #include "child/credentials.h"
 #include "child/worker.h"
 #include "common/descriptors.h"
+#include "common/files.h"
 #include "common/log.h"
 #include "common/privileges.h"
 #include "common/resolv_conf.h"
@@ -50,7 +51,7 @@ Error account_error(const Config &config, const std::string &what) {
 Status make_directory_for(const passwd &account, const std::string &path) {
     if (mkdir(path.c_str(), 0750) == 0) {
         return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
-                   ? Status(Ok{})
+                   ? sync_entry(path)
                    : system_error("could not change the owner of", path);
     }
     return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
@@ -326,7 +327,9 @@ Status check_logins(const Config &config) {
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
-    if (!config.work_dir.empty() && mkdir(config.work_dir.c_str(), 0750) != 0 && errno != EEXIST) {
+    if (!config.work_dir.empty() && mkdir(config.work_dir.c_str(), 0750) == 0) {
+        (void)sync_entry(config.work_dir); // the first write reports a failing disk
+    } else if (!config.work_dir.empty() && errno != EEXIST) {
         return system_error("could not create work_dir", config.work_dir);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {

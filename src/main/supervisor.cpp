@@ -23,14 +23,13 @@ using namespace std::chrono_literals;
 
 Supervisor::Supervisor(Config config, Parts parts)
     : config_(std::move(config)), parts_(std::move(parts)), shared_(parts_.shared), watch_(shared_.heartbeats()),
-      state_(StateFile::path_in(config_.work_dir)), nodes_(shared_, config_, state_.restore(shared_, config_)),
       operations_({.loop = loop_,
                    .shared = shared_,
                    .nodes = nodes_,
                    .title = parts_.title,
                    .config = config_,
                    .watch = &watch_,
-                   .configure = std::bind_front(&Supervisor::configure_durably, this)}),
+                   .configure = std::bind_front(&Supervisor::reload, this)}),
       scheduler_(shared_, nodes_, operations_), requests_(loop_, shared_, nodes_, operations_, scheduler_, *this),
       address_({.loop = loop_, .shared = shared_, .title = parts_.title, .config = config_, .watch = &watch_}),
       passwords_(loop_, parts_.title, watch_), children_({.workers = config_.num_init_children,
@@ -43,11 +42,22 @@ Supervisor::Supervisor(Config config, Parts parts)
         watchdog_ = std::make_unique<WatchdogClient>(WatchdogClient::Parts{.loop = loop_,
                                                                            .shared = shared_,
                                                                            .config = config_,
+                                                                           .disk = disk_,
+                                                                           .files = files_,
                                                                            .nodes = nodes_,
                                                                            .operations = operations_,
                                                                            .scheduler = scheduler_,
                                                                            .requests = requests_,
                                                                            .host = *this});
+    } else {
+        alone_ = std::make_unique<GroupOfOne>(GroupOfOne::Parts{.shared = shared_,
+                                                                .files = files_,
+                                                                .state = state_,
+                                                                .nodes = nodes_,
+                                                                .operations = operations_,
+                                                                .scheduler = scheduler_,
+                                                                .requests = requests_,
+                                                                .check_nodes = [this] { check_nodes(); }});
     }
 }
 
@@ -79,21 +89,14 @@ int Supervisor::run() {
     }
     update_status();
     check_nodes();
-    save_state();
+    state_.save();
     on_tick();
     waits_timer_.arm<&Supervisor::report_waits>(loop_, 1s, this, true);
     while (!finished_ && loop_.turn()) {
         guard_.check(stopping_.has_value());
-        if (watchdog_) {
-            watchdog_->after_turn();
-        }
-        save_soon();
+        group().after_turn();
+        state_.after_turn();
         wake_workers_after_change();
-        // A new operation is stored at once, so that it stays in the list if pgbalancer is killed. The disk is written
-        // last, while the operation's process and the workers are already at work.
-        if (std::exchange(saved_operation_, shared_.last_operation()) != shared_.last_operation()) {
-            save_state();
-        }
         event_command_.check();
         slots_.check(!stopping_ && !operations_.running());
         parameters_.check(stopping_.has_value());
@@ -102,7 +105,8 @@ int Supervisor::run() {
             replace_program();
         }
     }
-    save_state();
+    state_.save();
+    disk_.finish_all();
     return exit_code_;
 }
 
@@ -259,7 +263,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         return true;
     }
     case ControlType::sync_report:
-        new_standbys_ = true;
+        state_.save_soon();
         nodes_.update_promise();
         return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);

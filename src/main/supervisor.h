@@ -1,8 +1,8 @@
 // supervisor.h: the parent process. It forks, reaps and decides, and serves no clients.
 //
-// Single-threaded, with one event loop; it never blocks and takes no lock. Its decisions are in the *_policy files, and
-// its knowledge is in its own tables. Children only report: a message can prompt a check, but cannot make the
-// supervisor fail.
+// It has one event loop, never blocks and takes no lock; a thread writes its files. Its decisions are in the *_policy
+// files, and its knowledge is in its own tables. Children only report: a message can prompt a check, but cannot make
+// the supervisor fail.
 #pragma once
 
 #include "common/event_loop.h"
@@ -12,7 +12,6 @@
 #include "main/address/virtual_address.h"
 #include "main/event_command.h"
 #include "main/nodes/node_table.h"
-#include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/parameter_keeper.h"
 #include "main/operations/scheduler.h"
@@ -24,10 +23,14 @@
 #include "main/process/password_service.h"
 #include "main/process_table.h"
 #include "main/requests/control_socket.h"
+#include "main/requests/group_of_one.h"
 #include "main/requests/request_handler.h"
 #include "main/requests/watchdog_client.h"
 #include "main/secret_watch.h"
 #include "main/server_guard.h"
+#include "main/storage/disk.h"
+#include "main/storage/state_file.h"
+#include "main/storage/stored_files.h"
 #include "main/upgrade.h"
 #include "shm/shared_state.h"
 
@@ -118,10 +121,11 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void free_node_slots();
     bool take_members(const ControlMessage &message);
     std::vector<DiscoveredNode> dns_members_that_fit(const std::vector<DiscoveredNode> &listed);
-    static void store_members(const Config &config);
+    void store_members(const Config &config);
     void wake_workers_after_change();
 
     // With other pgbalancers
+    Agreement &group() const { return watchdog_ ? static_cast<Agreement &>(*watchdog_) : *alone_; }
     bool handle_peer_message(const ChildRecord &child, ControlMessage &message);
     void cancel_for_peer(const RemoteCancelBody &request);
     bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
@@ -133,8 +137,6 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void check_nodes() override;
     void check_sleep();
     void set_sleep(bool on);
-    void save_soon();
-    void save_state();
     void check_storage();
     void on_nodes_changed() override;
     std::string stop_warnings(int node) const override;
@@ -143,7 +145,6 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void stop(ShutDownMode mode) override;
     Status reload(const std::string &changes) override;
     Status set(const std::string &change) override;
-    Status configure_durably(const std::string &changes);
     void apply_configuration(ReloadResult reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
@@ -191,12 +192,15 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     std::deque<Inbox> inboxes_;         // one per worker; empty if there is only one worker
     ControlChannel::Pair auth_channel_; // login requests: workers use supervisor_end, the authenticator child_end
     ChildWatch watch_;
-    StateFile state_;
-    NodeTable nodes_;
+    BackgroundDisk disk_{loop_};
+    StoredFiles files_{disk_, shared_};
+    NodeTable nodes_{shared_, config_, restore_state(files_, shared_, config_)};
+    StateFile state_{loop_, files_, shared_, nodes_, config_.work_dir};
     ClusterOperations operations_;
     Scheduler scheduler_;
     RequestHandler requests_;
-    std::unique_ptr<WatchdogClient> watchdog_; // null without use_watchdog
+    std::unique_ptr<WatchdogClient> watchdog_; // exactly one of these two exists
+    std::unique_ptr<GroupOfOne> alone_;
     VirtualAddress address_;
     PasswordService passwords_;
     SecretWatch secrets_{parts_.title, config_, parts_.config_layers};
@@ -215,7 +219,6 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
     TimerEvent leaving_timer_;
-    TimerEvent save_timer_;
     TimerEvent waits_timer_;
     TimerEvent node_timer_; // fires when a decision about nodes is due
 
@@ -236,11 +239,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
     bool lacks_slots_ = false; // some addresses from backend_discovery are waiting for a slot
-    uint64_t saved_operation_ = 0;
-    uint64_t saved_event_ = 0;
-    uint64_t saved_epoch_ = 0;
-    bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
-    uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
+    uint64_t nodes_seen_ = 0;  // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;
     int64_t woken_us_ = 0;          // when the servers' sleep last ended (monotonic)
     uint64_t checks_at_waking_ = 0; // the primary's NodeObservation::checks at that time

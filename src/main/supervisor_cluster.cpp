@@ -13,7 +13,6 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kSaveDelay = 200ms;
 constexpr std::chrono::milliseconds kShortestIdleTime = 1s; // workers note their use of servers only at each tick
 
 } // namespace
@@ -25,49 +24,22 @@ std::string Supervisor::stop_warnings(int node) const { return absence_warnings(
 void Supervisor::on_nodes_changed() {
     update_status();
     check_nodes();
-    save_state();
-}
-
-// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
-void Supervisor::save_soon() {
-    const NodeTable::Urgency urgency = nodes_.take_urgency();
-    if (urgency == NodeTable::Urgency::now) {
-        save_state();
-    }
-    const bool changed = urgency == NodeTable::Urgency::soon || shared_.last_event() != saved_event_ ||
-                         nodes_.epoch() != saved_epoch_ || new_standbys_;
-    if (changed && !save_timer_.pending()) {
-        save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
-    }
-}
-
-void Supervisor::save_state() {
-    saved_event_ = shared_.last_event();
-    saved_epoch_ = nodes_.epoch();
-    new_standbys_ = false;
-    state_.save(nodes_, shared_);
-    if (nodes_.awaits_saving() && state_.sync(shared_)) {
-        nodes_.note_saved();
-    }
+    state_.save();
 }
 
 // Retries the writes to work_dir that have failed.
 void Supervisor::check_storage() {
-    state_.check(nodes_, shared_);
-    if (nodes_.awaits_saving()) {
-        save_state();
+    const bool was_lost = nodes_.lineage().is_lost;
+    files_.tick();
+    state_.tick();
+    if (was_lost != nodes_.lineage().is_lost) {
+        on_nodes_changed();
     }
     if (status_outdated_) {
         update_status();
     }
     const bool fails = !shared_.storage_error().empty();
-    if (!std::exchange(storage_failed_, fails) || fails) {
-        return;
-    }
-    if (!config_.members.empty()) {
-        store_members(config_);
-    }
-    if (watchdog_) {
+    if (std::exchange(storage_failed_, fails) && !fails && watchdog_) {
         watchdog_->on_configured(); // agreed parameters that were refused here are tried again
     }
 }

@@ -92,7 +92,7 @@ std::string Supervisor::why_no_upgrade() const {
                "others first, and then hand leadership over with \"bctl watchdog transfer\"";
     }
     const std::string error = shared_.storage_error();
-    return error.empty() ? "" : "the state cannot be saved in work_dir: " + error;
+    return error.empty() ? shared_.state_file_problem() : "the state cannot be saved in work_dir: " + error;
 }
 
 std::chrono::milliseconds Supervisor::announce_upgrade(bool is_coming) {
@@ -150,7 +150,7 @@ void Supervisor::replace_program() {
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, &before);
     loop_.turn_without_waiting();
-    save_state();
+    state_.save();
     upgrade_.advance();
     Inheritance next = bequest();
     upgrade_.add_to(next);
@@ -178,6 +178,7 @@ void Supervisor::replace_program() {
             await_exit(child->pid(), deadline);
         }
     }
+    disk_.finish_all();
     const Error error = next.execute(upgrade_.program());
     next.fall_back(error.message);
     log_at(LogLevel::fatal, "upgrade: {}", error.message);

@@ -22,6 +22,18 @@ namespace {
 
 constexpr std::chrono::milliseconds kStopTimeout{1000};
 
+Result<std::optional<MemberRecord>> read_member_record(const std::string &work_dir) {
+    const std::string path = work_dir + "/watchdog/member";
+    const auto text = read_file_text(path);
+    const std::optional<MemberRecord> record = text && *text ? MemberRecord::from_text(**text) : std::nullopt;
+    if (record || (text && !*text)) {
+        return record;
+    }
+    return make_error("{}. This pgbalancer joins as a new member when it reaches a leader. If no pgbalancer can lead, "
+                      "put a sound copy in the file's place, or move the directory \"watchdog\" away on all of them",
+                      text ? fmt::format("\"{}\" is damaged, or from a newer version", path) : text.error().message);
+}
+
 class WatchdogProcess final : private ControlLoop, private Environment {
   public:
     explicit WatchdogProcess(WatchdogContext context)
@@ -37,14 +49,17 @@ class WatchdogProcess final : private ControlLoop, private Environment {
         std::error_code failure;
         std::filesystem::create_directories(directory_ + "/log", failure);
         std::filesystem::permissions(directory_, std::filesystem::perms::owner_all, failure);
+        (void)sync_entry(directory_); // the first write reports a failing disk
         if (failure) {
             log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
             return kExitDoNotRestart;
         }
+        const Result<std::optional<MemberRecord>> record = load_member();
         core_.emplace(WatchdogCore::Start{.config = config_,
-                                          .record = load_member(),
-                                          .agreed = read("agreed"),
-                                          .has_joined = std::filesystem::exists(joined_path(), failure)},
+                                          .record = record ? *record : std::nullopt,
+                                          .agreed = record ? read_agreed_copy() : "",
+                                          .has_joined = std::filesystem::exists(joined_path(), failure),
+                                          .is_unreadable = !record},
                       shared_, static_cast<Environment &>(*this));
         auto network = PeerNetwork::create(&loop_, config_, listeners_, *core_);
         if (!network) {
@@ -175,9 +190,12 @@ class WatchdogProcess final : private ControlLoop, private Environment {
     }
 
     Status save_member(const MemberRecord &record) override {
+        const BlockingCall syncing;
         return replace_file(directory_ + "/member", record.text(), 0600);
     }
-    Status save_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
+    Status save_agreed(std::string_view text) override {
+        return replace_scratch_file(directory_ + "/agreed", text, 0600);
+    }
     Status save_joined() override { return replace_file(joined_path(), "", 0600); }
 
     bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
@@ -205,32 +223,38 @@ class WatchdogProcess final : private ControlLoop, private Environment {
     // An empty file beside the directory, so that it stays when an operator deletes the directory.
     std::string joined_path() const { return joined_marker_path(config_.work_dir); }
 
-    std::string read(const char *name) const {
-        auto text = read_file_text(fmt::format("{}/{}", directory_, name));
+    std::string read_agreed_copy() const {
+        auto text = read_file_text(directory_ + "/agreed");
         if (!text) {
             log_at(LogLevel::error, "{}", text.error().message);
         }
         return text && *text ? std::move(**text) : std::string();
     }
 
-    std::optional<MemberRecord> load_member() {
-        const std::string text = read("member");
-        std::optional<MemberRecord> record = MemberRecord::from_text(text);
-        if (record && peer_of(record->member) == config_.pgbalancer_node_id) {
-            return record;
+    // Returns nullopt for a new member. After an error the directory stays, because its log may be the only one left.
+    Result<std::optional<MemberRecord>> load_member() {
+        Result<std::optional<MemberRecord>> record = read_member_record(config_.work_dir);
+        if (!record) {
+            log_at(LogLevel::error, "{}", record.error().message);
+        } else if (!*record || peer_of((*record)->member) != config_.pgbalancer_node_id) {
+            if (std::exchange(*record, std::nullopt)) {
+                log_at(LogLevel::warning,
+                       "\"{}/member\" is from another pgbalancer_node_id; this pgbalancer joins as a new member",
+                       directory_);
+            }
+            forget();
         }
-        if (!text.empty()) {
-            log_at(LogLevel::warning, "\"{}/member\" is {}; this pgbalancer joins as a new member", directory_,
-                   record ? "from another pgbalancer_node_id" : "damaged");
-        }
-        forget();
-        return std::nullopt;
+        return record;
     }
 
-    // Deletes all saved state. Without the member record, the remaining log would belong to no member.
+    // Deletes all saved state. The member record goes first: with it, an empty log would let this member vote twice.
     void forget() {
+        if (const Status removed = remove_file(directory_ + "/member"); !removed) {
+            log_at(LogLevel::error, "{}", removed.error().message);
+            return;
+        }
         std::error_code failure;
-        for (const char *name : {"member", "agreed", "log"}) {
+        for (const char *name : {"agreed", "log"}) {
             std::filesystem::remove_all(fmt::format("{}/{}", directory_, name), failure);
         }
         std::filesystem::create_directories(directory_ + "/log", failure);
@@ -281,6 +305,11 @@ class WatchdogProcess final : private ControlLoop, private Environment {
 };
 
 } // namespace
+
+std::string member_record_advice(const std::string &work_dir) {
+    const auto record = read_member_record(work_dir);
+    return record ? "" : record.error().message;
+}
 
 int run_watchdog(WatchdogContext context) {
     signal(SIGPIPE, SIG_IGN);

@@ -22,6 +22,9 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
       promises_(join_.unbound_from_us()) {
     saved_ = SavedAgreedState::from_text(start.agreed);
     progress_ = saved_.progress;
+    if (start.is_unreadable) {
+        join_.keep_directory();
+    }
     node_votes_.configure(config_.startup_grace);
     // This process does not maintain the guarantees that the previous watchdog process published.
     shm_.leads_until_us = 0;

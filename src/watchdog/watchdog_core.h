@@ -60,6 +60,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
         std::optional<MemberRecord> record; // nullopt if the disk holds no record
         std::string agreed;                 // the agreed state as last saved; may be empty
         bool has_joined = false;            // see Environment::save_joined()
+        bool is_unreadable = false;         // the disk holds a record that cannot be read
     };
     WatchdogCore(Start start, SharedState &shared, Environment &environment);
     WatchdogCore(const WatchdogCore &) = delete;

@@ -1,11 +1,15 @@
-"""A small file system that only one pgbalancer sees, and that a test can fill up or make read-only."""
+"""Small file systems that only pgbalancers see. A test can fill one up, make it read-only, or cut its power."""
 
+import fcntl
 import os
+import shutil
 import signal
+import struct
 import subprocess
 from pathlib import Path
 
 from . import processes
+from .balancer import PgBalancer
 from .paths import pgbalancer_binary
 from .tempdirs import SessionDirectory
 from .waiting import await_condition
@@ -14,12 +18,13 @@ from .waiting import await_condition
 class SmallDisk:
     """`program` is a pgbalancer that finds it at `path`. Takes name_server.may_mount()."""
 
-    def __init__(self, session: SessionDirectory, megabytes: int):
+    def __init__(self, session: SessionDirectory, megabytes: int, source: str = ""):
         directory = session.make("disk")
         self.path = directory / "mounted"
         self.path.mkdir()
         ready = directory / "ready"
-        mount = f"mount -t tmpfs -o size={megabytes}m none {self.path} && touch {ready} && exec sleep infinity"
+        self._mount = f"mount {source or f'-t tmpfs -o size={megabytes}m none'} {self.path}"
+        mount = f"{self._mount} && touch {ready} && exec sleep infinity"
         self._keeper = processes.spawn(["unshare", "--mount", "sh", "-c", mount])
         await_condition(ready.exists, what="the disk is mounted")
         self._enter = ["nsenter", "--mount", "--root", "--wd", f"--target={self._keeper.pid}"]
@@ -57,3 +62,40 @@ class SmallDisk:
 
     def close(self) -> None:
         processes.stop(self._keeper, signal.SIGKILL)
+
+
+class LossyDisk(SmallDisk):
+    """XFS in an image. It writes a rename to its journal before the file's data, so it shows every missing fsync."""
+
+    @staticmethod
+    def is_possible() -> bool:
+        has_xfs = "xfs" in Path("/proc/filesystems").read_text().split() or Path("/lib/modules").exists()
+        return os.geteuid() == 0 and has_xfs and Path("/dev/loop-control").exists() and shutil.which("mkfs.xfs") is not None
+
+    def __init__(self, session: SessionDirectory):
+        self._image = session.make("image") / "xfs"
+        with open(self._image, "w") as image:
+            image.truncate(400 << 20)
+        subprocess.run(["mkfs.xfs", "-q", self._image], check=True)
+        super().__init__(session, 0, f"-o loop {self._image}")
+
+    def lose_power(self, *balancers: PgBalancer, writes_journal: bool) -> None:
+        """Drops what is not on the disk, and kills the pgbalancers. `writes_journal`: another program has just synced a file."""
+        if writes_journal:
+            with open(self.seen_from_here / "other", "ab", buffering=0) as other:
+                other.write(b"x")
+                os.fsync(other.fileno())
+        shut_down, without_writing = 0x8004587D, 2  # XFS_IOC_GOINGDOWN, XFS_FSOP_GOING_FLAGS_NOLOGFLUSH
+        root = os.open(self.seen_from_here, os.O_RDONLY)
+        fcntl.ioctl(root, shut_down, struct.pack("I", without_writing))
+        os.close(root)
+        for balancer in balancers:
+            for pid in balancer.pid, *processes.children(balancer.pid):
+                processes.send_signal(pid, signal.SIGKILL)
+            balancer.wait()
+        await_condition(lambda: subprocess.run([*self._enter, "umount", self.path], capture_output=True).returncode == 0)
+        subprocess.run([*self._enter, "sh", "-c", self._mount], check=True)
+
+    def close(self) -> None:
+        super().close()
+        self._image.unlink()

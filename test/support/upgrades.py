@@ -16,7 +16,7 @@ from .waiting import PATIENCE
 
 TAKEN_OVER = re.compile(r"has taken over from \S+; sessions kept: (\d+), ended: (\d+); clients waited (\d+) ms")
 # The released commits, oldest first.
-RELEASES = ["592eb39", "190e5c4", "8383ae58", "e45b4a02", "61ac8855", "fe69534a"]
+RELEASES = ["592eb39", "190e5c4", "8383ae58", "e45b4a02", "61ac8855", "fe69534a", "89db2e40"]
 WITH_WATCHDOG = RELEASES[1:]
 WITH_UPGRADE_COMMAND = RELEASES[5:]
 

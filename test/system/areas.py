@@ -14,7 +14,7 @@ QUICK = """
     pgbouncer_ini::includes* console_protocol::the_columns* console_protocol::drivers*
     peers::all_start* peers::a_node_is_detached* watchdog::another_machine* member_service::strangers*
     failover::a_standby_takes_the_place*crash* failover::with_synchronous* switchover::they_change_places* recovery::the_old_primary*
-    server_restarts::*cleanly*alone* nodes::a_detached* nodes::decisions*
+    server_restarts::*cleanly*alone* nodes::a_detached* nodes::decisions* stored_state::*acknowledged*[[]True]
     routing_table routing_told_to_clients table_freshness_seeded::*[[]0] local_settings::*[[]0]
     migrations::*pgjdbc*same* migrations::*parameter_types* schema_change_wait::readers_pass* busy_application::*[[]7]
     catalog_cost::a_migration* catalog_cost::*one_catalog_query*2*

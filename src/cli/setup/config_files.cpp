@@ -421,7 +421,7 @@ Status create_service_directory(const std::string &path, const ServiceOwner &own
         return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
     }
     return geteuid() != 0 || chown(path.c_str(), owner.user, owner.group) == 0
-               ? Status(Ok{})
+               ? sync_entry(path)
                : system_error("could not change the owner of", path);
 }
 
@@ -441,7 +441,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     const bool is_roots = geteuid() == 0 && right == FileAccess::read;
     const bool given = (geteuid() != 0 || chown(path.c_str(), is_roots ? 0 : owner.user, owner.group) == 0) &&
                        chmod(path.c_str(), is_roots ? 0640 : 0600) == 0;
-    return given ? Status(Ok{}) : system_error("could not change the owner of", path);
+    return given ? sync_entry(path) : system_error("could not change the owner of", path);
 }
 
 Status create_service_directories(const Config &config, const ServiceOwner &owner) {

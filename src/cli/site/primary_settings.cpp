@@ -223,7 +223,7 @@ Status write_server_file(const std::string &path, std::string_view text, std::op
     if (Status written = can_edit ? replace_edited_file(real, text) : replace_file(real, text, wanted); !written) {
         return make_error("could not write \"{}\": {}", path, written.error().message);
     }
-    return chmod(real.c_str(), wanted) == 0 ? Status(Ok{}) : system_error("could not change the mode of", path);
+    return chmod(real.c_str(), wanted) == 0 ? sync_entry(real) : system_error("could not change the mode of", path);
 }
 
 Status write_primary_settings(const BlockingConnection &primary, const DebianCluster &cluster,

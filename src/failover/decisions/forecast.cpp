@@ -166,6 +166,9 @@ class Forecaster {
                 return fmt::format("{} is never replaced as the primary: its flag is ALWAYS_PRIMARY", nodes_[i].name);
             }
         }
+        if (std::string problem = shared_.state_file_problem(); !problem.empty() && !config_.use_watchdog) {
+            return problem;
+        }
         if (result_.lost && !is_standby_cluster(config_) &&
             !has_known_primary(shared_.accepted_history(), shared_.former_primary())) {
             return explain_unknown_primary(shared_.accepted_history());

@@ -1,6 +1,7 @@
 // files.h: reads small files whole, and replaces them atomically, so that a reader never sees a partial file.
 //
-// Touches the disk, but never blocks on a FIFO.
+// A replacement or removal survives a power failure once its function has returned. So these functions wait for the
+// disk, and the supervisor leaves them to a thread (main/storage/disk.h). No function blocks on a FIFO.
 #pragma once
 
 #include "common/passwords.h"
@@ -20,8 +21,13 @@ namespace pgbalancer {
 // Returns nullopt if the file does not exist.
 Result<std::optional<std::string>> read_file_text(const std::string &path);
 
-// The new content survives a crash of the process. It is not synced, to avoid waiting, so a power failure may lose it.
 Status replace_file(const std::string &path, std::string_view text, mode_t mode);
+// Does not wait for the disk, so a power failure may leave any content. Only for a file that its reader can do without.
+Status replace_scratch_file(const std::string &path, std::string_view text, mode_t mode);
+// A missing file is no error.
+Status remove_file(const std::string &path);
+// Waits until a new file or directory is on disk, with its owner and mode.
+Status sync_entry(const std::string &path);
 
 // ---- Files that people edit ----
 
@@ -35,9 +41,17 @@ struct EditedFile {
 // The error message gives the reason, without the path.
 Result<EditedFile> read_edited_file(const std::string &path, size_t max_bytes);
 
-// Replaces the file atomically, after syncing the new content to disk. Owner and permissions are kept; a new file gets
-// mode 0600. `path` must not be a link.
+// Owner and permissions are kept; a new file gets mode 0600. `path` must not be a link. The error message gives the
+// reason, without the path.
 Status replace_edited_file(const std::string &path, std::string_view text);
+
+// A replacement of either kind, as a value. A file that is not edited gets mode 0600.
+struct FileWrite {
+    std::string path;
+    std::string text;
+    bool is_edited = false;
+};
+Status write_file(const FileWrite &write);
 
 // Some editors begin UTF-8 with a byte-order mark, which is no part of the text.
 std::string_view without_byte_order_mark(std::string_view text);

@@ -4,6 +4,7 @@
 // (main/requests/shared_credentials.h).
 #pragma once
 
+#include "common/files.h"
 #include "common/json.h"
 #include "common/result.h"
 #include "config/config.h"
@@ -45,9 +46,9 @@ struct CredentialFile {
 
 // A missing file is no error. Error messages never quote a secret.
 Result<CredentialFile> read_credential_file(const std::string &path);
-// Replaces the file with one that has these entries and this serial. All other lines of `before` are kept.
-Status write_credential_file(CredentialKind kind, const std::string &path, const CredentialFile &before,
-                             const CredentialEntries &entries, int64_t serial);
+// Returns the write that gives the file these entries and this serial. All other lines of `before` are kept.
+FileWrite changed_credential_file(CredentialKind kind, const std::string &path, const CredentialFile &before,
+                                  const CredentialEntries &entries, int64_t serial);
 
 struct CredentialChange {
     CredentialKind kind = CredentialKind::user;

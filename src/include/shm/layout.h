@@ -525,7 +525,8 @@ struct SupervisionShm {
     // A smart shutdown disconnects the clients between these monotonic times. Until it is requested, both are 0.
     std::atomic<int64_t> dismissal_begin_ms{0};
     std::atomic<int64_t> dismissal_end_ms{0};
-    SeqlockShm<FixedText<64>> storage_error; // strerror() text if work_dir cannot be written, else empty
+    SeqlockShm<FixedText<64>> storage_error;    // strerror() text if work_dir cannot be written, else empty
+    SeqlockShm<FixedText<96>> unreadable_state; // why the state file could not be read at the start, else empty
     // Written when a hold begins or ends. kHoldSleep does not count.
     std::atomic<int64_t> held_monotonic_us{0}; // since when sessions are held without a break; 0 = they are not
     SeqlockShm<HoldOwner> hold_owner;

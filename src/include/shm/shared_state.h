@@ -394,6 +394,13 @@ class SharedState {
         FixedText<64> error;
         return supervision().storage_error.read(error) ? std::string(error.view()) : std::string();
     }
+    // Returns a sentence that names the state file if that could not be read, or else "".
+    std::string state_file_problem() const {
+        FixedText<96> why;
+        return supervision().unreadable_state.read(why) && !why.view().empty()
+                   ? "pgbalancer.state in work_dir cannot be read (" + std::string(why.view()) + ")"
+                   : std::string();
+    }
 
     // -- Operations. The supervisor publishes an operation again at each step; its `id` selects the slot.
     void publish_operation(const Operation &operation);

@@ -25,8 +25,12 @@ struct WatchdogContext {
 // While this file exists, a pgbalancer with an empty watchdog directory founds no cluster unless it reaches all peers.
 inline std::string joined_marker_path(const std::string &work_dir) { return work_dir + "/watchdog.joined"; }
 
-// Returns the process's exit code. This function does not exist in a build without C-Raft: guard the call with `if
-// constexpr (PGBALANCER_HAS_WATCHDOG)` (config.h).
+// The next two functions do not exist in a build without C-Raft: guard the call with `if constexpr
+// (PGBALANCER_HAS_WATCHDOG)` (config.h).
+
+// Says why the member's record in `work_dir` cannot be used, and what to do. Returns "" if it can, or does not exist.
+std::string member_record_advice(const std::string &work_dir);
+// Returns the process's exit code.
 int run_watchdog(WatchdogContext context);
 
 } // namespace pgbalancer

@@ -331,6 +331,7 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
     Adoption adoption;
     epoch_ = std::max(epoch_, agreed.epoch);
     forget_leaders_numbers();
+    lineage_.is_lost = false;
     adopt_history(agreed);
     promise_ = stored_promise_ = agreed.promise;
     begin_revision();

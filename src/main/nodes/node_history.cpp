@@ -154,6 +154,11 @@ std::string NodeTable::explain_unproven(int index) const {
     const std::vector<ClusterNode> all = members();
     const Judgement judged = judge_primary(all, lineage_, index, false);
     const bool has_diverged = relate(lineage_.history, all[index].history) == Relation::diverged;
+    if (lineage_.is_lost && judged.witness >= 0) {
+        return fmt::format("the server runs as a primary, but node {0} may have replaced it, and the saved state "
+                           "cannot be read; start or detach node {0}, or attach this node with --force",
+                           id(judged.witness));
+    }
     if (judged.verdict == Judgement::unproven) {
         return fmt::format("the server runs as a primary, but {}, so no failover starts; start or promote the server "
                            "that has the commits, or attach this node with --force",

@@ -15,6 +15,14 @@ bool reports_primary(const ClusterNode &node) {
            node.server.role == NodeRole::primary;
 }
 
+// Without the saved state, returns true if only that could tell whether `other` has been the primary after `server`.
+bool may_have_replaced(const ClusterNode &other, const ClusterNode &server) {
+    const bool answers = other.server.status == NodeStatus::up && other.server.role != NodeRole::unknown;
+    const bool is_rival = other.server.role == NodeRole::primary && other.server_key != server.server_key &&
+                          other.history.timeline >= server.history.timeline;
+    return other.exists && other.wanted && &other != &server && (!answers || is_rival);
+}
+
 // Returns the index of a node that shows that the cluster has got further than `server`, or -1.
 int find_witness(std::span<const ClusterNode> nodes, const Lineage &lineage, const ServerHistory &server) {
     const auto found = std::ranges::find_if(nodes, [&](const ClusterNode &other) {
@@ -94,7 +102,10 @@ Judgement judge_primary(std::span<const ClusterNode> nodes, const Lineage &linea
     if (relation == Relation::unknown) {
         return {.verdict = Judgement::unproven};
     }
-    const int witness = find_witness(nodes, lineage, node.history);
+    int witness = find_witness(nodes, lineage, node.history);
+    for (int i = 0; lineage.is_lost && lineage.last_primary < 0 && witness < 0 && i < std::ssize(nodes); i++) {
+        witness = may_have_replaced(nodes[i], node) ? i : -1;
+    }
     return {.verdict = witness < 0 ? Judgement::valid : Judgement::unproven, .witness = witness};
 }
 

@@ -54,6 +54,9 @@ struct ClusterNode {
 struct Lineage {
     AcceptedHistory history = {};
     int last_primary = -1; // index in the node table; -1 = none
+    // The state file could not be read, and no other pgbalancer has supplied the state. Any server that does not answer
+    // may have been the primary, and maintenance mode may have been on.
+    bool is_lost = false;
     bool operator==(const Lineage &) const = default;
 };
 

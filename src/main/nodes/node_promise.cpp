@@ -137,12 +137,6 @@ void NodeTable::update_record() {
     record_.is_stored = stored_promise_ == promise_;
 }
 
-void NodeTable::note_saved() {
-    if (awaits_saving()) {
-        note_agreed(promise_);
-    }
-}
-
 void NodeTable::note_agreed(const SavedPromise &promise) {
     stored_promise_ = promise;
     update_record();

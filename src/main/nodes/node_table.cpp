@@ -111,6 +111,7 @@ void NodeTable::follow_servers(const SavedNodes &before, const Config &config) {
 void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     epoch_ = saved.epoch;
     lineage_.history = saved.history;
+    lineage_.is_lost = saved.is_lost;
     promise_ = saved.promise;
     has_slots_ = saved.has_slots;
     remember_standbys(saved);
@@ -180,6 +181,11 @@ SavedNodes NodeTable::saved_nodes() const {
                                 .configured_weight = node.configured_weight});
     }
     return result;
+}
+
+void NodeTable::give_up_lost_state() {
+    lineage_.is_lost = false;
+    update_status();
 }
 
 void NodeTable::note_slots(bool has_slots) {

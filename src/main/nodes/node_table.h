@@ -73,6 +73,7 @@ struct SavedNodes {
     std::vector<SavedNode> nodes;
     SavedPromise promise = {};
     bool has_slots = false; // see NodeTable::has_slots(); only in the state file
+    bool is_lost = false;   // the state file could not be read; see Lineage
 };
 
 class NodeTable {
@@ -205,12 +206,11 @@ class NodeTable {
     AcceptedHistory latest_history() const;
     // Returns how urgently a change of the accepted history must be saved. The caller takes over that duty.
     enum class Urgency : uint8_t { none, soon, now };
-    bool must_be_saved() const { return urgency_ == Urgency::now; }
     Urgency take_urgency() { return std::exchange(urgency_, Urgency::none); }
-    // The primary's list changes only after the promise is stored. If awaits_saving(), sync the state file and call
-    // note_saved(). With other pgbalancers, only their agreement counts.
-    bool awaits_saving() const { return !has_peers_ && stored_promise_ != promise_; }
-    void note_saved();
+    // Ends Lineage::is_lost, because an operator has decided to go on without that state.
+    void give_up_lost_state();
+    // The primary's list changes only after this record is agreed, which note_agreed() reports.
+    const SavedPromise &synchronous_promise() const { return promise_; }
     void note_agreed(const SavedPromise &promise);
     // Call this when a hold has changed, or the health process has made a proposal. check() includes it.
     void update_promise();

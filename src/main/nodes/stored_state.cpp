@@ -1,24 +1,16 @@
 #include "main/nodes/stored_state.h"
 
-#include "common/files.h"
 #include "common/json.h"
-#include "common/log.h"
-#include "common/unique_fd.h"
 #include "failover/history.h"
 #include "main/nodes/node_table.h"
 #include "shm/layout.h"
-#include "shm/node_report.h"
 
 #include <algorithm>
 #include <cstdint>
 #include <cstdlib>
-#include <fcntl.h>
-#include <fmt/core.h>
 #include <optional>
 #include <string>
-#include <sys/statvfs.h>
 #include <type_traits>
-#include <unistd.h>
 #include <utility>
 #include <vector>
 
@@ -353,30 +345,6 @@ namespace {
 
 constexpr int kVersion = 1;
 
-// ---- Node numbers and indexes ----
-
-int index_of(const Config &config, NodeNumber number) {
-    const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // no removed nodes at startup
-    return found == config.backends.end() ? -1 : static_cast<int>(found - config.backends.begin());
-}
-
-template <class Record> auto with_indexes(const Config &config, const Record &saved) {
-    return convert_nodes(saved, [&config](NodeNumber number) { return index_of(config, number); });
-}
-
-// Restores a saved schedule if it is valid and its nodes are still configured. Otherwise logs that it is skipped.
-void restore_schedule(SharedState &shared, const Config &config, const SavedSchedule &saved) {
-    const Schedule schedule = with_indexes(config, saved);
-    const bool known = schedule.kind == OperationKind::switchover || schedule.kind == OperationKind::restart;
-    if (schedule.id != 0 && known && schedule.node >= 0 && (!names_node(saved.candidate) || schedule.candidate >= 0)) {
-        shared.publish_schedule(schedule);
-        return;
-    }
-    const std::string text = fmt::format("skipped: schedule {}: one of its nodes is no longer configured", schedule.id);
-    log_at(LogLevel::warning, "{}", text);
-    shared.append_event(new_event(EventType::schedule, text));
-}
-
 void map_state(JsonFields &fields, SavedState &state) {
     int version = kVersion;
     fields.number("version", version);
@@ -407,11 +375,11 @@ std::string write_state(const SavedState &state) {
 
 Result<SavedState> read_state(const std::string &text) {
     const auto root = parse_state_object(text);
-    if (!root) {
-        return root.error();
-    }
-    if (root->member("version").integer() != kVersion) {
-        return Error{"the file was written by another version of pgbalancer"};
+    const auto version = root ? root->member("version").integer() : std::nullopt;
+    if (version != kVersion) {
+        return Error{version > kVersion ? "a newer version of pgbalancer has written it"
+                     : text.empty()     ? "the file is empty"
+                                        : "the file is damaged"};
     }
     SavedState state;
     JsonFields fields(*root);
@@ -419,118 +387,6 @@ Result<SavedState> read_state(const std::string &text) {
     read_history(root->member("history"), state.nodes);
     state.nodes.promise = read_promise(root->member("synchronous"));
     return state;
-}
-
-SavedNodes StateFile::restore(SharedState &shared, const Config &config) const {
-    const auto found = read_file_text(path_);
-    auto state = found && *found ? read_state(**found) : Result(SavedState{});
-    if (!found || !state) {
-        log_at(LogLevel::warning, "could not read the saved state \"{}\"; starting without it: {}", path_,
-               found ? state.error().message.c_str() : found.error().message.c_str());
-        return {};
-    }
-    shared.note_maintenance(state->maintenance_since_us);
-    for (const SavedEvent &event : state->events) {
-        shared.restore_event(with_indexes(config, event));
-    }
-    for (const SavedOperation &saved : state->operations) {
-        Operation operation = with_indexes(config, saved);
-        if (operation.state == OperationState::running) {
-            operation.state = OperationState::failed;
-            operation.message.set("pgbalancer stopped before the operation finished");
-        }
-        if (operation.id != 0) {
-            shared.publish_operation(operation);
-        }
-    }
-    for (const SavedSchedule &schedule : state->schedules) {
-        restore_schedule(shared, config, schedule);
-    }
-    return std::move(state->nodes);
-}
-
-void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
-    if (path_.empty()) {
-        return;
-    }
-    SavedState state{.nodes = nodes.saved_nodes(),
-                     .events = {},
-                     .operations = {},
-                     .maintenance_since_us = shared.maintenance_since_us(),
-                     .schedules = {}};
-    state.nodes.history = nodes.latest_history();
-    state.nodes.has_slots = nodes.has_slots();
-    for (SavedNode &node : state.nodes.nodes) {
-        node.cascades = nodes.cascades(nodes.find_id(node.id));
-        node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));
-        node.left_behind_at = nodes.id(nodes.left_behind_at(nodes.find_id(node.id)));
-    }
-    const auto number_at = [&shared](int index) { return id_of_node(shared, index); };
-    for (const Schedule &schedule : shared.schedules()) {
-        state.schedules.push_back(convert_nodes(schedule, number_at));
-    }
-    shared.for_each_event([&](const Event &event) { state.events.push_back(convert_nodes(event, number_at)); });
-    shared.for_each_operation(
-        [&](const Operation &operation) { state.operations.push_back(convert_nodes(operation, number_at)); });
-    std::string text = write_state(state);
-    if (text == written_) {
-        return;
-    }
-    const Status stored = replace_file(path_, text, 0600);
-    written_ = stored ? std::move(text) : std::string();
-    note(stored, shared);
-}
-
-Status sync_file(const std::string &file) {
-    for (const std::string &path : {file, file.substr(0, file.rfind('/') + 1)}) {
-        const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-        if (!fd || fsync(fd.get()) != 0) {
-            return system_error("could not sync", path);
-        }
-    }
-    return Ok{};
-}
-
-bool StateFile::sync(const SharedState &shared) {
-    if (const Status synced = failing_ ? Ok{} : sync_file(path_); !synced) {
-        note(synced, shared);
-        written_.clear();
-    }
-    return !failing_;
-}
-
-void StateFile::note(const Status &stored, const SharedState &shared) {
-    FixedText<64> error;
-    if (!stored) {
-        const std::string &message = stored.error().message;
-        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // no path: any REST client sees it
-    }
-    shared.supervision().storage_error.write(error);
-    const bool was_failing = std::exchange(failing_, !stored);
-    if (failing_ && !was_failing) {
-        log_at(LogLevel::error, "could not save the state, so changes would be lost if pgbalancer restarts: {}",
-               stored.error().message);
-    } else if (was_failing && !failing_) {
-        log_at(LogLevel::notice, "the state is being saved in \"{}\" again", path_);
-    }
-}
-
-void StateFile::check(const NodeTable &nodes, const SharedState &shared) {
-    if (failing_ || !looks_writable()) {
-        written_.clear();
-        save(nodes, shared);
-    }
-}
-
-bool StateFile::looks_writable() const {
-    const std::string directory = path_.substr(0, path_.rfind('/') + 1);
-    struct statvfs disk{};
-    if (access(directory.c_str(), W_OK | X_OK) != 0 || statvfs(directory.c_str(), &disk) != 0) {
-        return false;
-    }
-    // A file system without a limit on blocks or on files reports 0 for their number.
-    const bool has_room = disk.f_blocks == 0 || uint64_t{disk.f_bavail} * disk.f_frsize > written_.size();
-    return has_room && (disk.f_files == 0 || disk.f_favail > 0);
 }
 
 // ---- The agreed state ----

@@ -1,5 +1,5 @@
 // stored_state.h: the supervisor's state as JSON: in the state file, and in the state that several pgbalancers agree
-// on. Both are stored formats, which different releases read and write. Supervisor only.
+// on. Both are stored formats, which different releases read and write. Pure.
 //
 // The JSON may have been edited by hand or written by another version, so a value of the wrong type or out of range is
 // treated as missing. Only an unknown enum value up to 255 differs: it is read as the last known value.
@@ -8,7 +8,6 @@
 #include "common/result.h"
 #include "main/nodes/node_table.h"
 #include "shm/layout.h"
-#include "shm/shared_state.h"
 
 #include <array>
 #include <bit>
@@ -52,11 +51,9 @@ auto convert_nodes(Record<Node> record, Convert convert) {
 
 // ---- The state file ----
 //
-// StateFile saves what must survive a restart: operators' decisions about nodes, the cluster's identity, the history,
-// and schedules.
-//
-// The file is JSON in work_dir, and is replaced whole. It names nodes by number, because their indexes in the node
-// table may differ at the next start. An invalid file causes only a warning, and the service starts without it.
+// The file has what must survive a restart: operators' decisions about nodes, the cluster's identity, the history, and
+// schedules. It names nodes by number, because their indexes in the node table may differ at the next start.
+// main/storage/state_file.h reads and writes it.
 
 struct SavedState {
     SavedNodes nodes;
@@ -69,41 +66,10 @@ struct SavedState {
 std::string write_state(const SavedState &state);
 Result<SavedState> read_state(const std::string &text);
 
-// Waits until the file and its entry in the directory are on disk.
-Status sync_file(const std::string &file);
-
-class StateFile {
-  public:
-    static std::string path_in(const std::string &work_dir) {
-        return work_dir.empty() ? "" : work_dir + "/pgbalancer.state";
-    }
-
-    // With an empty path, the state is not stored.
-    explicit StateFile(std::string path) : path_(std::move(path)) {}
-
-    // Returns the saved nodes, and copies history, operations and schedules to shared memory. Call it before anything
-    // else writes there. `config` maps node numbers to their current indexes.
-    SavedNodes restore(SharedState &shared, const Config &config) const;
-    // Writes the file if the state has changed. Publishes a failure in SharedState::storage_error.
-    void save(const NodeTable &nodes, const SharedState &shared);
-    // Waits until the last save() is on disk. Returns false if that or the save has failed.
-    bool sync(const SharedState &shared);
-    // Writes the file again if the last write failed, or if the directory looks unwritable. Otherwise writes nothing.
-    void check(const NodeTable &nodes, const SharedState &shared);
-
-  private:
-    bool looks_writable() const;
-    void note(const Status &stored, const SharedState &shared);
-
-    std::string path_;
-    std::string written_;
-    bool failing_ = false;
-};
-
 // ---- The agreed state ----
 //
 // The following functions convert the agreed state between the supervisor's structs and the JSON that the watchdog
-// stores (watchdog/members/agreed_state.h). Pure.
+// stores (watchdog/members/agreed_state.h).
 //
 // Nodes are named by number here, not by index. Each part of the state has its own name and revision, so that a
 // proposal can say which revisions it is based on.

@@ -5,7 +5,6 @@
 #include "common/text.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/operation_policy.h"
-#include "main/requests/watchdog_client.h"
 #include "shm/names.h"
 
 namespace pgbalancer {
@@ -21,8 +20,6 @@ bool is_over(const AgreedOperation &operation, OperationKind kind) {
 }
 
 } // namespace
-
-bool ClusterOperations::decides() const { return watchdog_ == nullptr || watchdog_->leads(); }
 
 // ---- Proposing the operation's state ----
 
@@ -50,7 +47,7 @@ void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
     const bool ours = operation_.id == agreed.published.id && (link_ != nullptr || operation_.ended_us != 0);
     const OperationTakeover takeover =
         decide_operation_takeover(agreed, {.leads = leads,
-                                           .self = watchdog_->self(),
+                                           .self = group_->self(),
                                            .primary = shared_.primary_node(),
                                            .has_process = ours && !pending_start_ && !stopped_,
                                            .has_promise = promotion().is_promised()});
@@ -71,7 +68,7 @@ void ClusterOperations::finish_takeover() {
         return;
     }
     const OperationTakeover takeover = decide_operation_takeover(record_, {.leads = true,
-                                                                           .self = watchdog_->self(),
+                                                                           .self = group_->self(),
                                                                            .primary = shared_.primary_node(),
                                                                            .has_promise = promotion().is_promised()});
     const bool start_again = takeover.step == TakeoverStep::start_again;
@@ -81,7 +78,7 @@ void ClusterOperations::finish_takeover() {
     unfinished_ = false;
     operation_ = record_.published;
     if (!start_again) {
-        finish(OperationState::failed, takeover.why);
+        finish(OperationState::failed, takeover.why, false);
         return;
     }
     log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, takeover.why);
@@ -90,7 +87,7 @@ void ClusterOperations::finish_takeover() {
     operation_.phase.set(shortened(takeover.why, operation_.phase.kMaxBytes));
     shared_.publish_operation(operation_);
     record_.published = operation_;
-    record_.peer = watchdog_->self();
+    record_.peer = group_->self();
     record_.attempt++;
     pending_start_ = Options{.force = true, .given_up_us = record_.given_up_us};
 }
@@ -146,7 +143,7 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
 // ---- On the leader ----
 
 void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
-    const bool ours = agreed.peer == watchdog_->self() && agreed.attempt == record_.attempt;
+    const bool ours = agreed.peer == group_->self() && agreed.attempt == record_.attempt;
     if (pending_start_ && agreed.published.id == operation_.id && ours) {
         const Options options = *std::exchange(pending_start_, std::nullopt);
         if (Status started = start(options); !started) {

@@ -16,7 +16,6 @@
 #include "main/process/child_process.h"
 #include "main/process/daemon.h"
 #include "main/process/subprocess.h"
-#include "main/requests/watchdog_client.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
 
@@ -108,6 +107,10 @@ NextCheck ClusterOperations::check() {
     if (!decides()) {
         return check_as_follower();
     }
+    if (parts_.nodes.lineage().is_lost) {
+        (void)failover_due(); // so that a failover need not wait once the operator has removed the file
+        return std::nullopt;
+    }
     if (leads_since_ == 0ns) {
         leads_since_ = monotonic_now();
     }
@@ -122,7 +125,7 @@ NextCheck ClusterOperations::check() {
         watch_ = {}; // maintenance has ended, and the primary may just have been started: restart the failover timer
     }
     auto due = failover_due();
-    if (due && watchdog_ != nullptr) {
+    if (due && !group_->is_alone()) {
         // A new leader may have been cut off until now, so give the primary time to answer before a failover.
         due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
     }
@@ -140,7 +143,7 @@ NextCheck ClusterOperations::check() {
         log_withheld_recovery();
         return now ? std::nullopt : due;
     }
-    if (now && !(running() && moves_primary()) && watchdog_ != nullptr && !watchdog_->majority_has_lost_primary()) {
+    if (now && !(running() && moves_primary()) && !group_->majority_has_lost_primary()) {
         if (!std::exchange(failover_withheld_, true)) {
             log_at(LogLevel::warning, "the failover waits until a majority of the pgbalancers has lost the primary");
         }
@@ -533,6 +536,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (stopped_) {
         return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
     }
+    if (parts_.nodes.lineage().is_lost) {
+        return refuse(shared_.state_file_problem() + "; \"pgbalancer check\" says what to do");
+    }
     // Only an agreed promise names its operation. Otherwise the running operation is the better answer.
     if (std::string why = why_promise_forbids(promotion(), kind, parts_.nodes.id(node));
         !why.empty() && (promotion().operation != 0 || !moves_primary())) {
@@ -566,17 +572,12 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     operation.old_primary = old_primary;
     operation.started_us = wall_now_us();
     operation.phase.set("beginning");
-    const Operation before = std::exchange(operation_, operation);
+    operation_ = operation;
     began_without_primary_ = shared_.primary_node() < 0;
-    if (watchdog_ != nullptr) {
-        pending_start_ = options;
-    } else if (Status started = start(options); !started) {
-        operation_ = before;
-        return {.code = AnswerCode::unavailable, .message = started.error().message};
-    }
+    pending_start_ = options;
     loss_ = options.loss;
     record_ = {.published = operation_,
-               .peer = watchdog_ != nullptr ? watchdog_->self() : -1,
+               .peer = group_->self(),
                .asked = options.force,
                .given_up_us = options.given_up_us,
                .restart_timeout_ms = record_.restart_timeout_ms,
@@ -622,7 +623,8 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
     other_site_ = options.other_site;
     config.standby_cluster = other_site_.empty() ? config.standby_cluster : other_site_;
     operation_site_ = site_key(config);
-    site_change_ = 0;
+    site_change_.reset();
+    parameter_change_.reset();
     runs_in_standby_cluster_ = is_standby_cluster(parts_.config);
     const auto context = [&]() -> OperationContext {
         return {.config = config,
@@ -634,7 +636,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .commands = commands,
                 .system_identifier = parts_.nodes.lineage().history.system_identifier,
                 .restart = options.restart,
-                .needs_permission = watchdog_ != nullptr,
+                .needs_permission = !group_->is_alone(),
                 .resumes = options.resumes,
                 .given_up_us = options.given_up_us,
                 .left_behind_at = options.left_behind_at,
@@ -666,10 +668,12 @@ void ClusterOperations::on_message(ControlMessage message) {
     if (message.type == ControlType::request && parts_.configure) { // a restart takes PostgreSQL's parameters back
         const Result<std::string> changes = read_sealed_text(message.fd);
         const Status done = changes ? parts_.configure(*changes) : changes.error();
-        AnswerBody answer{};
-        answer.code = done ? AnswerCode::done : AnswerCode::invalid;
-        (done ? "" : done.error().message).copy(answer.message, sizeof answer.message - 1);
-        (void)link_->send_body(ControlType::answer, answer);
+        if (done) {
+            parameter_change_ = group_->note_change();
+            answer_later();
+        } else {
+            answer_configuration(done);
+        }
         return;
     }
     const auto report = message.body_as<OperationReportBody>();
@@ -679,6 +683,13 @@ void ClusterOperations::on_message(ControlMessage message) {
         return;
     }
     on_report(*report);
+}
+
+void ClusterOperations::answer_configuration(const Status &done) {
+    AnswerBody answer{};
+    answer.code = done ? AnswerCode::done : AnswerCode::invalid;
+    (done ? "" : done.error().message).copy(answer.message, sizeof answer.message - 1);
+    (void)link_->send_body(ControlType::answer, answer);
 }
 
 void ClusterOperations::on_report(const OperationReportBody &report) {
@@ -722,7 +733,7 @@ void ClusterOperations::fail_running(std::string_view why) {
     abandon();
 }
 
-void ClusterOperations::finish(OperationState state, std::string_view outcome) {
+void ClusterOperations::finish(OperationState state, std::string_view outcome, bool has_tried) {
     const auto canceled = std::exchange(canceled_, std::nullopt);
     const bool was_stopped = canceled && state == OperationState::failed;
     std::string message = was_stopped ? fmt::format("canceled {}: {}", canceled->cause, outcome) : std::string(outcome);
@@ -735,7 +746,7 @@ void ClusterOperations::finish(OperationState state, std::string_view outcome) {
     }
     request_.reset();
     take_step(state == OperationState::succeeded ? OperationStep::succeeded : OperationStep::failed);
-    record_hold_time(); // with other pgbalancers, the release may not be agreed yet
+    record_hold_time(); // the release may not be agreed yet
     operation_.state = state;
     operation_.ended_us = wall_now_us();
     operation_.message.set(shortened(message, operation_.message.kMaxBytes));
@@ -750,6 +761,9 @@ void ClusterOperations::finish(OperationState state, std::string_view outcome) {
         parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
     } else if (record_.given_up_us != 0 && has_spared_commits(outcome)) {
         auto_recovery_.refuse(operation_.node, record_.given_up_us);
+    }
+    if (operation_.kind == OperationKind::failover && state == OperationState::failed && has_tried) {
+        watch_.failed(monotonic_now());
     }
     const int64_t duration_us = operation_.ended_us - operation_.started_us;
     const char *result = state == OperationState::succeeded ? "succeeded" : "failed";
@@ -799,9 +813,6 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
                    ? fmt::format("the operation's process was terminated by signal {}", WTERMSIG(wait_status))
                : abandoned ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
                            : std::string("the operation's process exited without reporting a result"));
-    }
-    if (operation_.kind == OperationKind::failover && operation_.state == OperationState::failed) {
-        watch_.failed(monotonic_now());
     }
     return true;
 }

@@ -20,6 +20,7 @@
 #include "main/operations/hold_policy.h"
 #include "main/operations/operation_policy.h"
 #include "main/process/child_process.h"
+#include "main/requests/agreement.h"
 #include "shm/layout.h"
 #include "shm/shared_state.h"
 
@@ -37,7 +38,6 @@ namespace pgbalancer {
 
 class ChildWatch;
 class ProcessTitle;
-class WatchdogClient;
 
 // Operations is the interface through which requests start a failover, switchover, recovery or restart.
 
@@ -103,8 +103,8 @@ class Operations {
     ~Operations() = default;
 };
 
-// With other pgbalancers, only the leader starts an operation, and only after they have agreed on it. A promotion is
-// also agreed first, so that the next leader can complete it.
+// Only the group's leader starts an operation, and only after the group has agreed on it (main/requests/agreement.h). A
+// promotion is also agreed first, so that the next leader or supervisor can settle it.
 class ClusterOperations final : public Operations, private ChildLink::Owner {
   public:
     // All parts must outlive the ClusterOperations.
@@ -115,7 +115,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         ProcessTitle &title;
         const Config &config;        // the current configuration, also after a reload
         ChildWatch *watch = nullptr; // see ChildSpec
-        // Applies `name = value` lines as a request does, and syncs them to disk.
+        // Applies `name = value` lines as a request does.
         std::function<Status(const std::string &)> configure = {};
         // For tests: if set, it gets each operation instead of a new process, and returns the number for reap().
         std::function<pid_t(OperationContext)> launch = {};
@@ -150,9 +150,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Closes the channel to the running operation, which then brings the cluster to a defined state by itself.
     void abandon() { link_.reset(); }
 
-    // -- With other pgbalancers. `watchdog` must outlive this object. Nodes are named by index here, not by number.
-    void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
-    // Returns the operation as it should be proposed to the other pgbalancers.
+    // -- For the group. Call join() first; `group` must outlive this object. Nodes are named by index here.
+    void join(Agreement &group) { group_ = &group; }
+    // Returns the operation as it should be proposed.
     AgreedOperation record() const { return with_promise(record_, promotion()); }
     // Apply the agreed operation: take_over() on a follower or a new leader, on_agreed() on the established leader.
     void take_over(const AgreedOperation &agreed, bool leads);
@@ -215,7 +215,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Result<pid_t> fork_operation(const Operation &operation, const Options &options);
     void on_report(const OperationReportBody &report);
     void fail_running(std::string_view why);
-    void finish(OperationState state, std::string_view outcome);
+    // `has_tried`: this pgbalancer has run the operation, or failed to start it, so a failed failover is not repeated
+    // at once.
+    void finish(OperationState state, std::string_view outcome, bool has_tried = true);
 
     // Holds and canceling
     void take_step(OperationStep step);
@@ -234,6 +236,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool may_promote(int node);
     void answer_request();
     void answer_later();
+    void answer_configuration(const Status &done);
     void on_promoted(int node);
     bool follow_promise();
     void resume_promotion();
@@ -244,9 +247,10 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void abandon_if_site_changed();
     bool set_other_site(const std::string &servers);
     bool may_follow();
+    bool is_site_change_agreed();
 
     // With other pgbalancers
-    bool decides() const;
+    bool decides() const { return group_->leads(); }
     NextCheck check_as_follower();
     void update_record(bool at_once);
     void abandon_as_follower();
@@ -263,6 +267,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::unique_ptr<ChildLink> link_;
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
     std::optional<OperationReportBody> request_; // its request for permission to promote, kept until that is answered
+    uint64_t choice_change_ = 0;                 // the change that has the node of that request
+    std::optional<uint64_t> parameter_change_;   // its change of parameters, kept until that is answered
     TimerEvent request_timer_;
     std::chrono::nanoseconds resumes_at_{0}; // earliest time of the next attempt to keep a promise
     bool stopped_ = false;
@@ -276,10 +282,10 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::string other_site_;                  // the running operation's Options::other_site
     uint64_t operation_site_ = 0;             // site_key() of its configuration
     bool runs_in_standby_cluster_ = false;    // what it assumes now
-    uint64_t site_change_ = 0;                // see WatchdogClient::note_change(); 0 = it has made none
+    std::optional<uint64_t> site_change_;     // its change of standby_cluster; see Agreement::note_change()
     std::chrono::nanoseconds repoints_at_{0}; // earliest time of the next attempt of check_leaders_source()
 
-    WatchdogClient *watchdog_ = nullptr;
+    Agreement *group_ = nullptr;
     uint64_t agreed_holds_ = 0; // a hold ends only after agreement, when all pgbalancers know the primary
     MissingNodes missing_;
     std::optional<Options> pending_start_; // set while the operation waits to be agreed before it starts

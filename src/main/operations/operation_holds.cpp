@@ -4,7 +4,6 @@
 #include "common/log.h"
 #include "config/other_site.h"
 #include "main/operations/cluster_operations.h"
-#include "main/requests/watchdog_client.h"
 #include "shm/names.h"
 
 #include <fmt/core.h>
@@ -38,9 +37,7 @@ void ClusterOperations::take_step(OperationStep step) {
     }
     apply_step(record_, step);
     if (step == OperationStep::hold) {
-        if (watchdog_ != nullptr) {
-            watchdog_->begin_hold();
-        }
+        group_->begin_hold();
         if (drains_standby(record_)) {
             parts_.nodes.begin_restart(operation_.node); // reads go to other nodes instead of waiting
         } else if (held_since_ == 0ns) {
@@ -56,7 +53,7 @@ void ClusterOperations::hold_for_new_primary(bool on) {
     if (!has_other_owner && on != ((record_.hold & kHoldFailover) != 0)) {
         record_.hold ^= kHoldFailover;
         if (on) {
-            watchdog_->begin_hold();
+            group_->begin_hold();
         }
         apply_holds();
     }
@@ -146,6 +143,7 @@ void ClusterOperations::on_promoting(const OperationReportBody &report) {
     }
     request_ = report;
     parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
+    choice_change_ = group_->is_alone() ? group_->note_change() : 0;
     if (is_standby_cluster(parts_.config)) {
         answer_later();
     } else {
@@ -157,7 +155,8 @@ void ClusterOperations::on_promoting(const OperationReportBody &report) {
 // promise, after all have stopped writing to the old primary. A takeover's reset of standby_cluster is part of that
 // agreement, so the next leader finds both or neither.
 bool ClusterOperations::may_promote(int node) {
-    if (watchdog_ == nullptr ? parts_.nodes.must_be_saved() : !shared_.peers_comply()) {
+    if (group_->is_alone() ? group_->status_of(choice_change_) == Agreement::ChangeStatus::pending
+                           : !shared_.peers_comply()) {
         return false;
     }
     if (is_standby_cluster(parts_.config) && operation_.kind != OperationKind::takeover) {
@@ -167,16 +166,25 @@ bool ClusterOperations::may_promote(int node) {
     if (is_standby_cluster(parts_.config) && !set_other_site("")) {
         return false;
     }
-    if (watchdog_ == nullptr) {
-        return true;
+    if (group_->is_alone()) {
+        return is_site_change_agreed();
     }
     parts_.nodes.note_promotion(
         {PromotionEvent::promised, {.node = parts_.nodes.id(node), .operation = operation_.id}});
-    return watchdog_->promised_node() == node && watchdog_->leads();
+    return group_->promised_node() == node && group_->leads();
 }
 
 // Permits the step that the operation's process has asked for, or polls until it may.
 void ClusterOperations::answer_request() {
+    if (parameter_change_ && link_) {
+        const Agreement::ChangeStatus status = group_->status_of(*parameter_change_);
+        if (status == Agreement::ChangeStatus::pending) {
+            return answer_later();
+        }
+        parameter_change_.reset();
+        answer_configuration(status == Agreement::ChangeStatus::in_force ? Status(Ok{})
+                                                                         : Error{"the change could not be stored"});
+    }
     if (!request_ || !link_) {
         return;
     }
@@ -203,14 +211,14 @@ void ClusterOperations::on_promoted(int node) {
         return;
     }
     operation_.node = former_primary_ = node;
-    record_.promoted = watchdog_ != nullptr;
+    record_.promoted = !group_->is_alone();
     if (!is_restart && is_standby_cluster(parts_.config)) {
         parts_.nodes.appoint_leader(operation_site_);
     }
     // A restarted primary needs no agreement. It must count as up at once: the last health check may have found it
     // down, which would start a failover as soon as the restart ends.
     const bool needs_agreement =
-        watchdog_ != nullptr && !(may_keep_node(operation_.kind) && node == parts_.nodes.agreed_primary());
+        !group_->is_alone() && !(may_keep_node(operation_.kind) && node == parts_.nodes.agreed_primary());
     if (!is_restart || (needs_agreement && !promotion().is_promised())) {
         parts_.nodes.note_promotion({PromotionEvent::promoted, {.node = parts_.nodes.id(node)}});
     }
@@ -223,18 +231,18 @@ void ClusterOperations::on_promoted(int node) {
 bool ClusterOperations::follow_promise() {
     if (!promotion().is_promised() || running()) {
         // A single pgbalancer keeps watching the old primary, because it fails over if that is lost again.
-        return promotion().is_promised() && watchdog_ != nullptr;
+        return promotion().is_promised() && !group_->is_alone();
     }
     if (is_standby_cluster(parts_.config)) {
         parts_.nodes.note_promotion({PromotionEvent::given_up});
     }
     const int node = parts_.nodes.find_id(promotion().node);
-    const bool is_lost = watchdog_ != nullptr && node >= 0 && snapshots()[node].status == NodeStatus::down &&
-                         watchdog_->majority_finds_lost(node);
+    const bool is_lost = !group_->is_alone() && node >= 0 && snapshots()[node].status == NodeStatus::down &&
+                         group_->majority_finds_lost(node);
     const Lineage &lineage = parts_.nodes.lineage();
     const bool was_primary = node == lineage.last_primary && lineage.history.writer != promotion().node;
     switch (decide_promise(promotion(), {.primary = parts_.nodes.id(shared_.primary_node()),
-                                         .is_alone = watchdog_ == nullptr,
+                                         .is_alone = group_->is_alone(),
                                          .is_lost = is_lost,
                                          .was_primary = was_primary})) {
     case PromiseStep::none:
@@ -258,11 +266,11 @@ void ClusterOperations::resume_promotion() {
     }
     resumes_at_ = monotonic_now() + kPromotionRetry;
     const int node = parts_.nodes.find_id(promotion().node);
-    const int former = watchdog_ == nullptr ? shared_.primary_node() : former_primary_;
+    const int former = group_->is_alone() ? shared_.primary_node() : former_primary_;
     const StartResult begun =
         begin(OperationKind::failover, node, node == former ? -1 : former, {.force = true, .resumes = true});
     log_at(LogLevel::notice, "resuming a promotion that {}: {}",
-           watchdog_ == nullptr ? "may still be pending" : "the pgbalancers agreed on", begun.message);
+           group_->is_alone() ? "may still be pending" : "the pgbalancers agreed on", begun.message);
 }
 
 // ---- Canceling ----
@@ -303,7 +311,7 @@ void ClusterOperations::stop_running(std::string_view cause, bool force) {
     }
     canceled_ = {.cause = std::string(cause), .force = force};
     if (std::exchange(pending_start_, std::nullopt)) {
-        finish(OperationState::failed, "the operation had not started yet");
+        finish(OperationState::failed, "the operation had not started yet", false);
     } else if (link_) {
         (void)link_->send(ControlType::stop_operation); // fails only if the process is about to be reaped
     }

@@ -4,7 +4,6 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "main/operations/operation_policy.h"
-#include "main/requests/watchdog_client.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -67,7 +66,7 @@ Scheduler::Answer Scheduler::validate(const Schedule &schedule) const {
     const auto conflict = [](std::string why) { return Answer{AnswerCode::conflict, std::move(why)}; };
     if (schedule.at_us <= wall_now_us()) {
         const std::string clock =
-            watchdog_ == nullptr ? "" : fmt::format(", by the clock of pgbalancer {}, the leader", watchdog_->self());
+            group_->is_alone() ? "" : fmt::format(", by the clock of pgbalancer {}, the leader", group_->self());
         return {.code = AnswerCode::invalid,
                 .message = fmt::format("{} is in the past{}", utc_time(schedule.at_us), clock)};
     }
@@ -104,7 +103,7 @@ void Scheduler::drop_missed() {
 }
 
 NextCheck Scheduler::check() {
-    if (watchdog_ != nullptr && !watchdog_->leads()) {
+    if (!group_->leads()) {
         return std::nullopt;
     }
     NextCheck next;

@@ -6,6 +6,7 @@
 
 #include "main/nodes/node_table.h"
 #include "main/operations/cluster_operations.h"
+#include "main/requests/agreement.h"
 #include "shm/shared_state.h"
 
 #include <algorithm>
@@ -30,8 +31,8 @@ class Scheduler {
     Answer add(const RequestBody &request);
     Answer remove(uint64_t id);
 
-    // With other pgbalancers, only the leader starts scheduled operations.
-    void join(const WatchdogClient &watchdog) { watchdog_ = &watchdog; }
+    // Call this first. Only the group's leader starts scheduled operations.
+    void join(const Agreement &group) { group_ = &group; }
     // Notes the highest schedule number that any pgbalancer has assigned, so that it is not used again.
     void note_last(uint64_t id) { last_id_ = std::max(last_id_, id); }
 
@@ -51,7 +52,7 @@ class Scheduler {
     SharedState &shared_;
     const NodeTable &nodes_;
     Operations &operations_;
-    const WatchdogClient *watchdog_ = nullptr;
+    const Agreement *group_ = nullptr;
     uint64_t last_id_ = 0;
 };
 

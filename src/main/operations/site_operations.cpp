@@ -9,7 +9,6 @@
 #include "config/other_site.h"
 #include "main/nodes/lost_commits.h"
 #include "main/operations/cluster_operations.h"
-#include "main/requests/watchdog_client.h"
 #include "pgclient/logins.h"
 #include "shm/names.h"
 
@@ -80,7 +79,7 @@ Operations::StartResult ClusterOperations::follow_site(std::string_view servers,
                 .message = parsed ? "name at least one server of the other site" : parsed.error().message};
     }
     std::string obstacle = missing_settings(OperationKind::follow, consent.force);
-    if (obstacle.empty() && watchdog_ != nullptr) {
+    if (obstacle.empty() && !group_->is_alone()) {
         obstacle = why_members_cannot_follow(shared_);
     }
     if (!obstacle.empty()) {
@@ -136,19 +135,29 @@ bool ClusterOperations::set_other_site(const std::string &servers) {
             fmt::format("could not change standby_cluster: {}",
                         stored ? "the environment or the console's SET overrides it" : stored.error().message));
     }
+    site_change_ = group_->note_change();
     return link_ != nullptr;
+}
+
+// After a power failure, a server that has changed its role must not be found without the change that explains it.
+bool ClusterOperations::is_site_change_agreed() {
+    const auto status = site_change_ ? group_->status_of(*site_change_) : Agreement::ChangeStatus::in_force;
+    if (status == Agreement::ChangeStatus::not_stored) {
+        fail_running("could not store standby_cluster in work_dir: " + shared_.storage_error());
+    }
+    return status == Agreement::ChangeStatus::in_force;
 }
 
 // Returns true once the new parameter would survive a crash, and no pgbalancer sends writes any more.
 bool ClusterOperations::may_follow() {
-    if (site_change_ == 0 && !other_site_.empty()) {
+    if (!site_change_ && !other_site_.empty()) {
         if (!set_other_site(other_site_)) {
             return false;
         }
         parts_.nodes.forget_history();
-        site_change_ = watchdog_ != nullptr ? watchdog_->note_change() : 0;
+        site_change_ = group_->note_change();
     }
-    return site_change_ == 0 || watchdog_->status_of(site_change_) == WatchdogClient::ChangeStatus::in_force;
+    return is_site_change_agreed();
 }
 
 } // namespace pgbalancer

@@ -133,7 +133,9 @@ class StatusFile : public OwnedFile {
         return work_dir.empty() ? "" : work_dir + "/pgbalancer.status";
     }
     // Replaces the file whole, so that a reader never sees half of it.
-    Status write(const std::string &text) const { return path().empty() ? Ok{} : replace_file(path(), text, 0644); }
+    Status write(const std::string &text) const {
+        return path().empty() ? Ok{} : replace_scratch_file(path(), text, 0644);
+    }
 };
 
 // ---- The service manager ----

@@ -285,9 +285,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
         if (operations_.moves_primary()) {
             return conflict("a failover or switchover is in progress: detach the node afterwards");
         }
-        if (watchdog_ != nullptr) {
-            watchdog_->begin_hold();
-        }
+        group_->begin_hold();
         result = nodes_.detach(request.node, std::chrono::seconds(request.seconds), request.force);
         break;
     case RequestKind::set_weight:
@@ -317,7 +315,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
               .result = std::move(outcome.message)});
         return std::nullopt;
     }
-    outcome = with_storage_warning(std::move(outcome));
+    outcome.is_lasting = true;
     return request.kind == RequestKind::detach ? with_stop_warnings(std::move(outcome), request.node) : outcome;
 }
 
@@ -331,16 +329,14 @@ RequestHandler::Outcome RequestHandler::with_stop_warnings(Outcome outcome, int 
     return outcome;
 }
 
-// Adds a warning to the answer if the change could not be saved. With other pgbalancers, the watchdog's log keeps it.
-RequestHandler::Outcome RequestHandler::with_storage_warning(Outcome outcome) const {
-    const std::string error = shared_.storage_error();
-    if (outcome.code == AnswerCode::done && watchdog_ == nullptr && !error.empty()) {
+void RequestHandler::warn_not_stored(Outcome &outcome) const {
+    if (outcome.code == AnswerCode::done && outcome.is_lasting) {
+        const std::string error = shared_.storage_error();
         outcome.message += fmt::format("; the change is in effect, but could not be saved in work_dir ({}), and is "
                                        "lost if pgbalancer restarts before it is saved",
-                                       error);
+                                       error.empty() ? shared_.state_file_problem() : error);
         outcome.not_stored = true;
     }
-    return outcome;
 }
 
 // ---- Operations ----
@@ -400,7 +396,7 @@ RequestHandler::Outcome RequestHandler::follow_site(const RequestBody &request, 
 
 RequestHandler::Outcome RequestHandler::store_start(const Operations::StartResult &begun) {
     if (begun.code == AnswerCode::begun) {
-        service_.on_nodes_changed(); // stores the operation before its number is told
+        service_.on_nodes_changed();
     }
     return {.code = begun.code, .message = begun.message, .operation = begun.id};
 }
@@ -424,16 +420,14 @@ std::optional<RequestHandler::Outcome> RequestHandler::cancel(RequestBody reques
 // Saves the changed schedules, and then converts the scheduler's answer.
 RequestHandler::Outcome RequestHandler::save_schedules(const Scheduler::Answer &result) const {
     service_.on_nodes_changed();
-    return with_storage_warning({.code = result.code, .message = result.message, .schedule = result.schedule});
+    return {.code = result.code, .message = result.message, .schedule = result.schedule, .is_lasting = true};
 }
 
 // ---- Pausing ----
 
 std::optional<RequestHandler::Outcome> RequestHandler::pause(const RequestBody &request, Requester &from) {
     if ((shared_.hold() & kHoldPause) == 0) {
-        if (watchdog_ != nullptr) {
-            watchdog_->begin_hold();
-        }
+        group_->begin_hold();
         shared_.set_hold(kHoldPause, true);
         paused_at_ = monotonic_now();
         paused_since_us_ = wall_now_us();
@@ -470,9 +464,9 @@ RequestHandler::Outcome RequestHandler::set_maintenance(bool on) {
         service_.on_nodes_changed(); // starts any operation that maintenance mode held back
     }
     const bool continues = on && operations_.moves_primary();
-    return with_storage_warning(
-        {.message = maintenance_text(shared_) +
-                    (continues ? "; the failover or switchover in progress will still finish" : "")});
+    return {.message = maintenance_text(shared_) +
+                       (continues ? "; the failover or switchover in progress will still finish" : ""),
+            .is_lasting = true};
 }
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
@@ -553,6 +547,7 @@ void RequestHandler::on_reloaded(const ReloadProblems &gaps) {
         outcome.message += "; \"pgbalancer upgrade --renew\" applies them without disconnecting clients";
     }
     for (const Waiting &waiting : done) {
+        outcome.is_lasting = waiting.configures;
         conclude(*waiting.requester, waiting.tag, outcome, waiting.configures);
     }
 }
@@ -618,7 +613,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
         return conflict(fmt::format("{}, because another request interrupted the drain", now));
     }
-    return with_stop_warnings(with_storage_warning({.message = now}), waiting.node);
+    return with_stop_warnings({.message = now, .is_lasting = true}, waiting.node);
 }
 
 void RequestHandler::poll_waiting() {
@@ -677,7 +672,9 @@ void RequestHandler::show(const RequestBody &request, Requester &from) const {
     answer(from, request.tag, {}, sealed->get());
 }
 
-// ---- With other pgbalancers ----
+// ---- Agreement ----
+
+void RequestHandler::join(WatchdogClient &watchdog) { group_ = watchdog_ = &watchdog; }
 
 bool RequestHandler::is_for_leader(RequestKind kind) const {
     if (watchdog_ == nullptr || service_.stopping()) {
@@ -699,33 +696,38 @@ void RequestHandler::conclude(Requester &requester, uint64_t tag, const Outcome 
     const bool changes =
         outcome.code == AnswerCode::done || outcome.code == AnswerCode::begun || outcome.code == AnswerCode::incomplete;
     // Only the leader accepts new parameters, but its mandate may have lapsed during the reload.
-    if (watchdog_ == nullptr || !(configures || watchdog_->leads()) || !changes || service_.stopping()) {
+    if (!(configures || group_->leads()) || !changes || service_.stopping()) {
         answer(requester, tag, outcome);
         return;
     }
     awaiting_agreement_.push_back({.requester = &requester,
                                    .tag = tag,
                                    .outcome = outcome,
-                                   .change = watchdog_->note_change(),
+                                   .change = group_->note_change(),
                                    .deadline = monotonic_now() + kAgreementTimeout,
                                    .configures = configures});
     on_settled();
 }
 
 void RequestHandler::on_settled() {
-    const std::optional<WatchdogClient::Gaps> gaps = watchdog_->gaps();
+    if (awaiting_agreement_.empty()) {
+        return;
+    }
+    const auto gaps = watchdog_ != nullptr ? watchdog_->gaps() : WatchdogClient::Gaps{};
     std::vector<AwaitedAgreement> settled;
     std::erase_if(awaiting_agreement_, [&](AwaitedAgreement &request) {
-        const auto status = watchdog_->status_of(request.change);
-        if (status == WatchdogClient::ChangeStatus::lost) {
+        const auto status = group_->status_of(request.change);
+        if (status == Agreement::ChangeStatus::lost) {
             request.outcome =
                 unavailable("this pgbalancer is no longer the leader; check whether the request took effect");
-        } else if (status == WatchdogClient::ChangeStatus::pending || (request.configures && !gaps)) {
+        } else if (status == Agreement::ChangeStatus::pending || (request.configures && !gaps)) {
             if (monotonic_now() < request.deadline) {
                 return false;
             }
             request.outcome.code = AnswerCode::unavailable;
             request.outcome.message += "; but not every pgbalancer has applied the change yet";
+        } else if (status == Agreement::ChangeStatus::not_stored) {
+            warn_not_stored(request.outcome);
         } else if (request.configures && !gaps->text.empty()) {
             request.outcome.code = gaps->may_have_clients ? AnswerCode::unavailable : request.outcome.code;
             request.outcome.message = fmt::format("the change was accepted, but {}", gaps->text);

@@ -1,6 +1,7 @@
 // request_handler.h: carries out and answers operators' requests, from the REST API, `pgbalancer ctl` or the console.
 //
-// An answer means that the change is in effect: published in shared memory and, where needed, applied by every process.
+// An answer means that the change is in effect: published in shared memory, applied by every process where that is
+// needed, and agreed (agreement.h).
 // An operation, such as a switchover, is answered once it has started or is scheduled. Some answers come later, so a
 // requester that goes away must call forget(). Supervisor only.
 #pragma once
@@ -11,6 +12,7 @@
 #include "main/nodes/node_table.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/scheduler.h"
+#include "main/requests/agreement.h"
 #include "main/requests/maintenance.h"
 #include "shm/shared_state.h"
 
@@ -22,6 +24,7 @@
 namespace pgbalancer {
 
 class ParameterKeeper;
+class WatchdogClient;
 
 // The sender of a request, which receives the answer. take_answer() may be called from within handle().
 class Requester {
@@ -52,7 +55,7 @@ class RequestHandler {
         virtual Status set(const std::string &change) = 0;
         virtual Status reopen_logs() = 0;
         virtual bool stopping() const = 0;
-        // Called when a request has changed the nodes. Must save the state, because the answer follows.
+        // Called when a request has changed the nodes.
         virtual void on_nodes_changed() = 0;
         // Asks for a health check of the node at once.
         virtual void suspect(int /*node*/) {}
@@ -95,10 +98,11 @@ class RequestHandler {
     };
     void on_reloaded(const ReloadProblems &gaps);
 
-    // -- With other pgbalancers. `watchdog` must outlive this object. Requests that concern all pgbalancers go to the
-    // leader, and are answered after agreement. stop, reload, reconnect and upgrade affect only this one.
-    void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
-    // Answers the requests whose agreement has been decided or has timed out. Call it when WatchdogClient::status_of()
+    // Call one of these first. The argument must outlive this object. With the watchdog, requests that concern all
+    // pgbalancers go to the leader. stop, reload, reconnect and upgrade affect only this one.
+    void join(Agreement &group) { group_ = &group; }
+    void join(WatchdogClient &watchdog);
+    // Answers the requests whose agreement has been decided or has timed out. Call it when Agreement::status_of()
     // changes.
     void on_settled();
     // Applies the agreed pause and maintenance mode, which were requested at another pgbalancer.
@@ -127,6 +131,7 @@ class RequestHandler {
         uint64_t operation = 0;
         double former_weight = 0;
         uint64_t schedule = 0;
+        bool is_lasting = false; // the change is meant to outlast a restart
         bool not_stored = false;
     };
 
@@ -157,7 +162,7 @@ class RequestHandler {
     std::optional<Outcome> cancel(RequestBody request, Requester &from);
     bool is_becoming_primary(int node) const;
     Outcome with_stop_warnings(Outcome outcome, int node) const;
-    Outcome with_storage_warning(Outcome outcome) const;
+    void warn_not_stored(Outcome &outcome) const;
     Outcome save_schedules(const Scheduler::Answer &result) const;
     std::optional<Outcome> pause(const RequestBody &request, Requester &from);
     Outcome resume();
@@ -182,7 +187,8 @@ class RequestHandler {
     std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
     int64_t paused_since_us_ = 0;
     ParameterKeeper *parameters_ = nullptr;
-    WatchdogClient *watchdog_ = nullptr;
+    Agreement *group_ = nullptr;
+    WatchdogClient *watchdog_ = nullptr; // the same object; null in a group of one
     std::vector<AwaitedAgreement> awaiting_agreement_;
     TimerEvent agreement_timer_;
 };

@@ -76,47 +76,85 @@ MemberNumbers SharedCredentials::members() const {
 }
 
 void SharedCredentials::update_files() {
-    for (const CredentialKind kind : kCredentialKinds) {
-        const CredentialReport &own = own_[static_cast<size_t>(kind)];
-        const std::string former_fault = own.fault;
-        update_file(kind);
-        if (!own.fault.empty() && own.fault != former_fault) {
-            log_at(LogLevel::error, "cannot apply the changes of API {}s that the pgbalancers agree on: {}",
-                   kind_name(kind), own.fault);
-        }
+    must_update_ = is_writing();
+    if (!must_update_) {
+        std::ranges::for_each(kCredentialKinds, std::bind_front(&SharedCredentials::update_file, this));
+        report();
     }
-    report();
 }
 
 void SharedCredentials::update_file(CredentialKind kind) {
     const std::string &path = credential_path(config_, kind);
-    CredentialReport &own = own_[static_cast<size_t>(kind)];
     const auto file = path.empty() ? Result(CredentialFile{}) : read_credential_file(path);
     if (!file) { // the REST API keeps the former entries too
-        own.is_configured = own.exists = true;
-        own.fault = file.error().message;
-        return;
+        CredentialReport kept = own_[static_cast<size_t>(kind)];
+        kept.is_configured = kept.exists = true;
+        kept.fault = file.error().message;
+        return note_file(kind, kept);
     }
-    own = {.is_configured = !path.empty(), .exists = file->exists, .serial = file->serial, .entries = file->entries};
+    const CredentialReport found{
+        .is_configured = !path.empty(), .exists = file->exists, .serial = file->serial, .entries = file->entries};
     const WantedCredentials wanted = decide_credentials(agreed_.of(kind), *file, config_.pgbalancer_node_id, members());
-    if (own.is_configured && (wanted.serial != file->serial || wanted.entries != file->entries)) {
-        if (const Status written = write_credential_file(kind, path, *file, wanted.entries, wanted.serial)) {
-            log_entry_changes(kind, file->entries, wanted.entries);
-            own = {.is_configured = true, .exists = true, .serial = wanted.serial, .entries = wanted.entries};
-            shared_.watchdog().credential_changes++;
-        } else if (wanted.entries != file->entries) {
-            own.fault = written.error().message;
+    if (!found.is_configured || (wanted.serial == found.serial && wanted.entries == found.entries)) {
+        return note_file(kind, found);
+    }
+    write(changed_credential_file(kind, path, *file, wanted.entries, wanted.serial),
+          [this, kind, found, wanted](const Status &written) {
+              CredentialReport now = found;
+              if (written) {
+                  log_entry_changes(kind, found.entries, wanted.entries);
+                  now = {.is_configured = true, .exists = true, .serial = wanted.serial, .entries = wanted.entries};
+              } else if (wanted.entries != found.entries) {
+                  now.fault = written.error().message;
+              }
+              note_file(kind, now);
+          });
+}
+
+void SharedCredentials::note_file(CredentialKind kind, CredentialReport now) {
+    for (const auto &[name, entry] : now.entries) {
+        if (now.fault.empty() && !is_usable_credential(kind, name, entry)) {
+            now.fault = fmt::format("\"{}\" has an invalid entry, so the REST API does not load it",
+                                    credential_path(config_, kind));
         }
     }
-    for (const auto &[name, entry] : own.entries) {
-        if (!is_usable_credential(kind, name, entry)) {
-            own.fault = fmt::format("\"{}\" has an invalid entry, so the REST API does not load it", path);
-        }
+    CredentialReport &own = own_[static_cast<size_t>(kind)];
+    if (!now.fault.empty() && now.fault != own.fault) {
+        log_at(LogLevel::error, "cannot apply the changes of API {}s that the pgbalancers agree on: {}",
+               kind_name(kind), now.fault);
     }
+    own = std::move(now);
+}
+
+void SharedCredentials::write(FileWrite write, Disk::Done done) {
+    writes_++;
+    disk_.write(std::move(write), [this, done = std::move(done)](const Status &written) {
+        writes_--;
+        shared_.watchdog().credential_changes += written ? 1 : 0;
+        done(written);
+        continue_when_written();
+    });
+}
+
+// Does the work that has waited for the writes, because it must read their result.
+void SharedCredentials::continue_when_written() {
+    const auto is_only_here = [](const auto &each) { return !each.second.why_only_here.empty(); };
+    while (!is_writing() && std::ranges::any_of(asked_, is_only_here)) {
+        change_only_here(std::ranges::find_if(asked_, is_only_here)->first);
+    }
+    if (must_update_ && agreed_text_) {
+        update_files();
+    } else if (agreed_text_) {
+        report();
+    }
+    answer_applied();
 }
 
 // A group without such files gets no part in the agreed state.
 void SharedCredentials::report() {
+    if (is_writing()) {
+        return;
+    }
     const int self = config_.pgbalancer_node_id;
     Json message = Json::object({{"member", self}});
     bool is_agreed = true;
@@ -194,8 +232,8 @@ void SharedCredentials::ask(const RequestBody &request, const UniqueFd &text, Re
     const uint64_t tag = ++last_tag_;
     asked_.emplace(tag, asked);
     if (!send_to_leader(Json::object({{"change", change->to_json()}}), tag)) {
-        asked_.erase(tag);
-        change_only_here(asked, "the request could not be sent");
+        asked_.at(tag).why_only_here = "the request could not be sent";
+        continue_when_written();
     }
 }
 
@@ -230,32 +268,38 @@ bool SharedCredentials::take_answer(const AnswerBody &answer, int) {
         return true;
     }
     if (answer.code == AnswerCode::unavailable) {
-        change_only_here(asked, answer.message);
-    } else {
-        reply(asked, answer.code, answer.message);
+        asked.why_only_here = *answer.message != '\0' ? answer.message : "the leader is not available";
+        continue_when_written();
+        return true;
     }
+    reply(asked, answer.code, answer.message);
     asked_.erase(found);
     return true;
 }
 
-void SharedCredentials::change_only_here(const Asked &asked, std::string_view why) {
-    const CredentialChange &change = asked.change;
+void SharedCredentials::change_only_here(uint64_t tag) {
+    const auto conclude = [this, tag](const Status &written) {
+        const Asked asked = std::move(asked_.extract(tag).mapped());
+        const CredentialChange &change = asked.change;
+        if (!written) {
+            return reply(asked, AnswerCode::unavailable, written.error().message);
+        }
+        log_at(LogLevel::warning, "API {} \"{}\" was changed only on this pgbalancer: {}", kind_name(change.kind),
+               change.name, asked.why_only_here);
+        reply(asked, AnswerCode::done,
+              fmt::format("only this pgbalancer has applied the change, and the other members keep their former {}s "
+                          "until you repeat it: {}",
+                          kind_name(change.kind), asked.why_only_here));
+        must_update_ = true;
+    };
+    const CredentialChange &change = asked_.at(tag).change;
     const std::string &path = credential_path(config_, change.kind);
-    const auto file = read_credential_file(path);
-    const Status written =
-        file ? write_credential_file(change.kind, path, *file, change.applied_to(file->entries), file->serial)
-             : file.error();
-    if (!written) {
-        return reply(asked, AnswerCode::unavailable, written.error().message);
+    if (const auto file = read_credential_file(path)) {
+        write(changed_credential_file(change.kind, path, *file, change.applied_to(file->entries), file->serial),
+              conclude);
+    } else {
+        conclude(file.error());
     }
-    shared_.watchdog().credential_changes++;
-    log_at(LogLevel::warning, "API {} \"{}\" was changed only on this pgbalancer: {}", kind_name(change.kind),
-           change.name, why);
-    reply(asked, AnswerCode::done,
-          fmt::format("only this pgbalancer has applied the change, and the other members keep their former {}s until "
-                      "you repeat it: {}",
-                      kind_name(change.kind), why));
-    on_configured();
 }
 
 void SharedCredentials::answer_applied() {

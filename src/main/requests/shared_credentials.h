@@ -13,6 +13,7 @@
 #include "main/requests/credential_policy.h"
 #include "main/requests/leader_requests.h"
 #include "main/requests/request_handler.h"
+#include "main/storage/disk.h"
 #include "shm/shared_state.h"
 
 #include <array>
@@ -26,13 +27,15 @@ namespace pgbalancer {
 class SharedCredentials final : private Requester {
   public:
     // All arguments must outlive this object.
-    SharedCredentials(EventLoop &loop, SharedState &shared, const Config &config, LeaderRequests &leader)
-        : loop_(loop), shared_(shared), config_(config), leader_(leader) {}
+    SharedCredentials(EventLoop &loop, Disk &disk, SharedState &shared, const Config &config, LeaderRequests &leader)
+        : loop_(loop), disk_(disk), shared_(shared), config_(config), leader_(leader) {}
 
     // Applies the agreed part to the files. An established leader passes `keeps_proposal`.
     void adopt(const std::string &agreed, bool keeps_proposal);
     // Reads the files again, which may have been edited.
     void on_configured();
+    // Returns true while a file is on its way to the disk. No file is read or reported meanwhile.
+    bool is_writing() const { return writes_ > 0; }
 
     // Takes RequestKind::change_credential. `from` may get the answer before this call returns.
     void ask(const RequestBody &request, const UniqueFd &text, Requester &from);
@@ -56,23 +59,28 @@ class SharedCredentials final : private Requester {
         CredentialChange change;
         int64_t serial = 0; // 0 until the leader has answered
         std::chrono::nanoseconds deadline{0};
+        std::string why_only_here = {}; // set if the leader cannot be asked
     };
 
     MemberNumbers members() const;
     void update_files();
     void update_file(CredentialKind kind);
+    void note_file(CredentialKind kind, CredentialReport now);
+    void write(FileWrite write, Disk::Done done);
+    void continue_when_written();
     void report();
     void on_tick();
     void publish_differences();
 
     bool send_to_leader(Json message, uint64_t tag);
     bool take_answer(const AnswerBody &answer, int text) override;
-    void change_only_here(const Asked &asked, std::string_view why);
+    void change_only_here(uint64_t tag);
     void answer_applied();
     std::optional<std::string> members_without(const Asked &asked) const;
     static void reply(const Asked &asked, AnswerCode code, std::string_view message);
 
     EventLoop &loop_;
+    Disk &disk_;
     SharedState &shared_;
     const Config &config_;
     LeaderRequests &leader_;
@@ -86,6 +94,8 @@ class SharedCredentials final : private Requester {
     std::string logged_differences_;
     std::map<uint64_t, Asked> asked_; // by the tag of the request to the leader
     uint64_t last_tag_ = 0;           // reports have tag 0
+    int writes_ = 0;                  // that have not finished
+    bool must_update_ = false;        // update_files() was called meanwhile
     TimerEvent tick_;
 };
 

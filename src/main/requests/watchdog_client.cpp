@@ -1,7 +1,6 @@
 #include "main/requests/watchdog_client.h"
 
 #include "common/clock.h"
-#include "common/files.h"
 #include "common/log.h"
 #include "common/text.h"
 #include "config/config_loader.h"
@@ -100,7 +99,9 @@ void WatchdogClient::on_watchdog_gone() {
 }
 
 void WatchdogClient::after_turn() {
-    parameters_.check();
+    if (!credentials_.is_writing()) {
+        parameters_.check();
+    }
     log_unknown_nodes();
     synchronize();
     leader_requests_.free_answered();
@@ -122,7 +123,7 @@ void WatchdogClient::on_configured() {
 }
 
 void WatchdogClient::read_parameters() {
-    const auto text = read_file_text(overrides_path(parts_.config.work_dir));
+    const auto text = parts_.files.read(overrides_path(parts_.config.work_dir));
     parameters_.note(text && *text ? **text : std::string());
 }
 
@@ -265,7 +266,7 @@ void WatchdogClient::adopt_all(bool leads) {
         adopt_nodes(state.nodes);
         parts_.requests.adopt(state.paused_since_us, state.maintenance_since_us);
         adopt_schedules(state);
-        parameters_.adopt(state.parameters);
+        parameters_.adopt(state.parameters, !credentials_.is_writing());
         adopt_events(agreed_.events);
         adopted_ = true;
     }
@@ -601,7 +602,7 @@ void WatchdogClient::report_progress() {
 
 // Returns true if every local process has applied the adopted state.
 bool WatchdogClient::is_in_force() {
-    if (!parts_.host.is_reloading()) {
+    if (!is_applying()) {
         reloading_since_us_ = 0;
         return true;
     }
@@ -631,7 +632,7 @@ void WatchdogClient::publish_gap() {
     if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
         gap += fmt::format("{}the previous configuration is still in use in {}", gap.empty() ? "" : "; ", outdated);
     }
-    if (parts_.host.is_reloading() && is_in_force()) { // see kReloadTimeoutUs
+    if (is_applying() && is_in_force()) { // see kReloadTimeoutUs
         gap += fmt::format("{}one of its processes has not answered the reload yet", gap.empty() ? "" : "; ");
     }
     if (!misnumbered_.empty()) {
@@ -679,7 +680,7 @@ void AgreedParameters::note(std::string_view text) {
     again_ = !refused_.empty();
 }
 
-void AgreedParameters::adopt(const std::string &agreed) {
+void AgreedParameters::adopt(const std::string &agreed, bool at_once) {
     const std::string changes = changes_between(present_, agreed);
     if (changes == refused_) {
         return;
@@ -687,7 +688,13 @@ void AgreedParameters::adopt(const std::string &agreed) {
     if (!changes.empty()) {
         log_at(LogLevel::notice, "applying parameter changes that were requested at another pgbalancer");
     }
-    take(changes);
+    if (at_once) {
+        take(changes);
+    } else {
+        refused_ = changes;
+        why_.clear();
+        again_ = true;
+    }
 }
 
 // Tries all changes together, since one may need another. If that fails, tries each alone, and then the rest together.

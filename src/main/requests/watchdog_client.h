@@ -1,6 +1,6 @@
 // watchdog_client.h: the supervisor's side of a cluster of pgbalancers. WatchdogClient keeps the supervisor's state in
 // step with the state that the pgbalancers agree on, by exchanging messages with the watchdog process. Exists only with
-// use_watchdog; otherwise this instance decides everything itself. Supervisor only.
+// use_watchdog; see agreement.h. Supervisor only.
 //
 // The watchdog always sends the whole agreed state, so a missed change does no harm. A follower adopts that state. The
 // leader proposes its local differences, one proposal at a time, each on the condition that the same parts have not
@@ -16,9 +16,11 @@
 #include "main/nodes/stored_state.h"
 #include "main/operations/cluster_operations.h"
 #include "main/operations/scheduler.h"
+#include "main/requests/agreement.h"
 #include "main/requests/leader_requests.h"
 #include "main/requests/request_handler.h"
 #include "main/requests/shared_credentials.h"
+#include "main/storage/stored_files.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
@@ -49,7 +51,8 @@ class AgreedParameters {
 
     // Called after each reload. `text` is the content of the overrides file, which holds the changes made by request.
     void note(std::string_view text);
-    void adopt(const std::string &agreed);
+    // Unless `at_once`, the changes wait for the next check().
+    void adopt(const std::string &agreed, bool at_once = true);
     // Called when a request has applied `changes` here. Forgets earlier refused changes of the same parameters.
     void forget_refused(const std::string &changes);
     // Retries refused changes after a reload. Call it after every turn of the event loop.
@@ -89,7 +92,7 @@ class LeadershipChange {
 // Collects the local state to propose, and applies the agreed state to the classes that own it: nodes, operations,
 // requests, schedules, parameters and credentials. Requests and operations also consult the other pgbalancers through
 // this class.
-class WatchdogClient {
+class WatchdogClient final : public Agreement {
   public:
     // What the client needs from the supervisor.
     class Host {
@@ -112,6 +115,8 @@ class WatchdogClient {
         EventLoop &loop;
         SharedState &shared;
         const Config &config;
+        Disk &disk;
+        const StoredFiles &files;
         NodeTable &nodes;
         ClusterOperations &operations;
         Scheduler &scheduler;
@@ -123,8 +128,8 @@ class WatchdogClient {
     // -- For the supervisor. handle() takes a message from the watchdog process, and returns false if it is invalid.
     bool handle(ControlMessage &message);
     void on_watchdog_gone();
-    // Proposes local changes, and reports the applied revision to the watchdog. Call it after every turn of the loop.
-    void after_turn();
+    // Also reports the applied revision to the watchdog.
+    void after_turn() override;
     // Called after the configuration has been reloaded.
     void on_configured();
     // Called when a request has changed these parameters on this instance.
@@ -134,32 +139,20 @@ class WatchdogClient {
     bool awaits_agreed_result() const;
 
     // -- For requests and operations.
-    int self() const { return parts_.config.pgbalancer_node_id; } // number of this pgbalancer
-    // Returns true if this instance is the leader and its mandate is valid, so that no other can be the leader now.
-    bool leads() const;
-    // Returns the index of the node that the members have agreed to promote; -1 if this configuration has none.
-    int promised_node() const;
-    // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
-    // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
-    bool majority_finds_lost(int node) const;
-    // The same for the primary, whichever node that is for each pgbalancer.
-    bool majority_has_lost_primary() const;
+    int self() const override { return parts_.config.pgbalancer_node_id; }
+    bool leads() const override;
+    uint64_t note_change() override;
+    ChangeStatus status_of(uint64_t change) const override;
+    void begin_hold() override;
+    int promised_node() const override;
+    bool majority_finds_lost(int node) const override;
+    bool majority_has_lost_primary() const override;
     // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
     struct Gaps {
         std::string text;
         bool may_have_clients = false; // not all of them are shut down
     };
     std::optional<Gaps> gaps() const; // nullopt while the watchdog is writing its view
-    // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
-    void begin_hold();
-    // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.
-    uint64_t note_change();
-    enum class ChangeStatus : uint8_t {
-        pending,
-        in_force, // applied on every pgbalancer that serves clients
-        lost,     // this instance lost the leadership, so the change may or may not be agreed
-    };
-    ChangeStatus status_of(uint64_t change) const;
     LeaderRequests &leader_requests() { return leader_requests_; }
     SharedCredentials &credentials() { return credentials_; }
 
@@ -202,6 +195,7 @@ class WatchdogClient {
 
     // Reporting
     void report_progress();
+    bool is_applying() const { return parts_.host.is_reloading() || credentials_.is_writing(); }
     bool is_in_force();
     bool complies() const;
     void publish_gap();
@@ -211,7 +205,7 @@ class WatchdogClient {
     SharedState &shared_;
     LeaderRequests leader_requests_;
     AgreedParameters parameters_;
-    SharedCredentials credentials_{parts_.loop, shared_, parts_.config, leader_requests_};
+    SharedCredentials credentials_{parts_.loop, parts_.disk, shared_, parts_.config, leader_requests_};
 
     AgreedSnapshot agreed_;
     bool adopted_ = false;                   // an agreed state has been adopted since the start

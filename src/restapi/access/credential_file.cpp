@@ -76,14 +76,9 @@ Result<CredentialFile> read_credential_file(const std::string &path) {
 }
 
 // The users' file keeps its owner and permissions. Only this account may read the keys' file.
-Status write_credential_file(CredentialKind kind, const std::string &path, const CredentialFile &before,
-                             const CredentialEntries &entries, int64_t serial) {
-    const std::string text = edited_text(before, entries, serial);
-    if (kind == CredentialKind::key) {
-        return replace_file(path, text, 0600);
-    }
-    const Status written = replace_edited_file(path, text);
-    return written ? written : make_error("cannot write \"{}\": {}", path, written.error().message);
+FileWrite changed_credential_file(CredentialKind kind, const std::string &path, const CredentialFile &before,
+                                  const CredentialEntries &entries, int64_t serial) {
+    return {.path = path, .text = edited_text(before, entries, serial), .is_edited = kind == CredentialKind::user};
 }
 
 CredentialEntries CredentialChange::applied_to(CredentialEntries entries) const {

@@ -71,8 +71,8 @@ Reply make_change(ApiServer &api, ApiCall &call, const CredentialFile &file, Cre
     if (change.entry.empty() && !file.entries.contains(change.name)) {
         return unknown_credential_response(change.kind);
     }
-    Status made = write_credential_file(change.kind, credential_path(api.config(), change.kind), file,
-                                        change.applied_to(file.entries), file.serial);
+    Status made = write_file(changed_credential_file(change.kind, credential_path(api.config(), change.kind), file,
+                                                     change.applied_to(file.entries), file.serial));
     made = made ? api.authenticator().load(change.kind) : made;
     return made ? json_response(done) : error_response(503, "unavailable", made.error().message);
 }

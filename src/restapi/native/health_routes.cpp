@@ -64,6 +64,9 @@ std::vector<std::string> own_problems(const SharedState &shared) {
     if (const std::string error = shared.storage_error(); !error.empty()) {
         problems.push_back(fmt::format("the state cannot be stored in work_dir: {}", error));
     }
+    if (const std::string problem = shared.state_file_problem(); !problem.empty()) {
+        problems.push_back(problem + "; \"pgbalancer check\" says what to do");
+    }
     return problems;
 }
 

@@ -232,6 +232,8 @@ void PeerJoin::turn(int64_t now_us) {
         }
     } else if (engine_) {
         check_other_clusters(now_us);
+    } else if (keeps_directory_) {
+        await_leader(now_us);
     } else if (record_.cluster.empty()) {
         form(now_us);
     } else {
@@ -239,6 +241,17 @@ void PeerJoin::turn(int64_t now_us) {
     }
     if (engine_ && failed_us_ == 0) {
         check_rivals(now_us); // also in the turn in which the engine starts, because a sole voter leads at once
+    }
+}
+
+void PeerJoin::await_leader(int64_t now_us) {
+    obstacle_ = "watchdog/member in work_dir cannot be read; \"pgbalancer check\" says what to do";
+    for (int i = 0; i < kPeerNumbers; i++) {
+        if (const PeerHeartbeat &peer = parts_.peers[i].reported;
+            peer.leads && peer.founded && parts_.peers.is_alive(i, now_us)) {
+            log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
+            return parts_.environment.end(Environment::Exit::reset);
+        }
     }
 }
 

@@ -52,7 +52,8 @@ class Environment {
     virtual Result<std::unique_ptr<Consensus>> open_engine(uint64_t member, Consensus::Observer &observer) = 0;
 
     virtual Status save_member(const MemberRecord &record) = 0;
-    // Saves the current agreed state, for use after a restart in which no peer can be reached.
+    // Saves the current agreed state, for use after a restart in which no peer can be reached. The engine's log has
+    // it too. So this call does not wait for the disk, and a power failure may leave an older or invalid text.
     virtual Status save_agreed(std::string_view text) = 0;
     // Records, outside the watchdog directory, that this pgbalancer has been a member of an operating cluster.
     virtual Status save_joined() = 0;
@@ -193,6 +194,9 @@ class PeerJoin {
     // `promise_us` is the duration of the longest promise that this process will make.
     PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, bool has_joined, int64_t promise_us);
 
+    // The record on disk is unreadable. This pgbalancer then founds no cluster, and gives up its directory only for a
+    // leader, which has all agreed state.
+    void keep_directory() { keeps_directory_ = true; }
     // Delays the engine's start until the running peers have had time to connect.
     void await_peers() { awaits_peers_ = true; }
     // After an upgrade, the engine starts at once, and abstains instead. `led_term` is 0 unless the former program led.
@@ -225,6 +229,7 @@ class PeerJoin {
     void continue_alone();
 
   private:
+    void await_leader(int64_t now_us);
     void form(int64_t now_us);
     void resume(int64_t now_us);
     void begin(MemberRecord record, bool founds, int64_t now_us);
@@ -239,6 +244,7 @@ class PeerJoin {
     bool has_joined_;             // see Environment::save_joined()
     bool awaits_missing_ = false; // only `has_joined_` keeps this pgbalancer from choosing a founder
     bool awaits_peers_ = false;
+    bool keeps_directory_ = false;
     std::optional<uint64_t> upgraded_in_term_;
     int rival_ = -1;
     std::string rival_cluster_;

@@ -50,6 +50,7 @@ struct Totals {
     int elections = 0;
     int lists = 0; // steps of synchronous_mode
     int planned_crashes = 0;
+    int lost_writes = 0; // of files, by a power failure
     int reloads = 0;
     int interruptions = 0; // operations that lost their process or their supervisor
     int health_checks = 0; // how often health was asked while writes waited
@@ -159,10 +160,11 @@ class Cluster {
         if (!instance && now_us >= clients_[number].restarts_at_us) {
             log_set_role("pgbalancer", number);
             TRACE("pgbalancer {} starts", number);
-            const SavedNodes before = machines_[number].saved;
+            const SavedNodes before = machines_[number].saved();
+            machines_[number].apply(machines_[number].overrides());
             machines_[number].use(machines_[number].file);
             instance = std::make_unique<Instance>(chance_, machines_[number]);
-            if (last_primary_in(before) != last_primary_in(machines_[number].saved)) {
+            if (last_primary_in(before) != last_primary_in(instance->nodes.saved_nodes())) {
                 servers_.violate(fmt::format("the last primary has changed in a restart: pgbalancer {}", number));
             }
             clients_[number] = {};
@@ -305,7 +307,7 @@ class Cluster {
     }
 
     void check_promise() {
-        const SavedPromise &stored = has_peers() ? watchdog_.agreed_promise() : machines_[0].saved.promise;
+        const SavedPromise &stored = has_peers() ? watchdog_.agreed_promise() : machines_[0].saved().promise;
         if (stored.holders.empty()) {
             return;
         }

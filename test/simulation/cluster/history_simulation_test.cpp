@@ -48,6 +48,7 @@ int run_seeds(const char *mode, Plan plan, unsigned usual_count, Totals &totals)
     int wrong = 0;
     for (plan.seed = first; plan.seed < first + count; plan.seed++) {
         plan.is_managed = plan.has_other_site ? plan.seed % 4 < 2 : plan.is_managed;
+        plan.has_slow_disks = plan.seed % 19 < 10;
         if (const std::string violation = run_plan(plan, totals, shows); !violation.empty()) {
             if (Totals unused; wrong++ == 0 && !shows) {
                 run_plan(plan, unused, true);
@@ -57,9 +58,10 @@ int run_seeds(const char *mode, Plan plan, unsigned usual_count, Totals &totals)
     }
     print_message("%d clusters: %d commits, %d failovers, %d switchovers, %d servers overwritten, %d elections, "
                   "%d reloads, %d operations interrupted, %d steps of synchronous_mode, health asked %d times while "
-                  "writes waited; %d clusters took writes again without a request\n",
+                  "writes waited, %d writes of files lost; %d clusters took writes again without a request\n",
                   count, totals.commits, totals.failovers, totals.switchovers, totals.overwrites, totals.elections,
-                  totals.reloads, totals.interruptions, totals.lists, totals.health_checks, totals.healed_alone);
+                  totals.reloads, totals.interruptions, totals.lists, totals.health_checks, totals.lost_writes,
+                  totals.healed_alone);
     assert_int_equal(wrong, 0);
     return count;
 }
@@ -75,7 +77,7 @@ void run_random_schedules(bool is_managed, unsigned usual_count) {
     if (count >= 100) {
         assert_true(totals.commits > 10 * count && totals.failovers > count / 2 && totals.overwrites > count / 4);
         assert_true(totals.switchovers > count / 20 && totals.elections > count / 4 && totals.health_checks > count);
-        assert_true(totals.reloads > count / 4 && totals.interruptions > count / 10);
+        assert_true(totals.reloads > count / 4 && totals.interruptions > count / 10 && totals.lost_writes > count / 50);
         assert_true(totals.healed_alone > count * 2 / 3 && (totals.lists > count) == is_managed);
     }
 }
@@ -107,7 +109,7 @@ TEST(pgbalancer_may_crash_after_every_step) {
     Totals totals;
     for (unsigned seed = first; seed < first + count; seed++) {
         const int before = totals.planned_crashes;
-        for (Plan plan{.seed = seed, .is_managed = true, .crash_step = 1};
+        for (Plan plan{.seed = seed, .is_managed = true, .crash_step = 1, .has_slow_disks = seed % 2 == 1};
              totals.planned_crashes - before == plan.crash_step - 1; plan.crash_step++) {
             if (const std::string violation = run_plan(plan, totals); !violation.empty()) {
                 run_plan(plan, totals, true);
@@ -136,7 +138,8 @@ TEST(wrong_orders_of_steps_are_found) {
         Plan plan{.seed = first,
                   .is_managed = true,
                   .troubles = {cut_replication, stall_replication, slow_checkpoint, restart_pgbalancer, request_drain},
-                  .wrong_order = order};
+                  .wrong_order = order,
+                  .has_slow_disks = order == list_before_disk};
         std::string violation;
         while ((violation = run_plan(plan, totals)).empty()) {
             assert_true(++plan.seed < first + 1000);

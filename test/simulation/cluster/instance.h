@@ -1,19 +1,20 @@
 // instance.h: one run of a pgbalancer. The supervisor's classes are the product's. Instance connects them as Supervisor
-// does, and stands in for the child processes and the state file.
+// does, and stands in for the child processes.
 #pragma once
 
 #include "config/config_loader.h"
 #include "main/operations/cluster_operations.h"
 #include "main/process/daemon.h"
+#include "main/requests/group_of_one.h"
 #include "main/requests/watchdog_client.h"
 #include "restapi/core/api_server.h"
 #include "restapi/native/native_api.h"
+#include "simulation/cluster/model_disk.h"
 #include "simulation/cluster/model_health.h"
 #include "simulation/cluster/model_keeper.h"
 #include "simulation/cluster/operation_process.h"
 
 #include <csignal>
-#include <fstream>
 #include <memory>
 
 namespace pgbalancer::test {
@@ -33,17 +34,24 @@ struct Machine {
     Config file;        // what a start or a reload reads
     Config config = {}; // of the last run
     Network network;
-    SavedNodes saved = {};
+    ModelDisk disk = {};
     std::list<OperationProcess> processes = {};
     pid_t last_pid = 0;
     WrongOrder wrong_order = WrongOrder::none;
     std::string first_other_site = {}; // standby_cluster without the overrides
-    std::string overrides = {};        // only standby_cluster is ever changed
+    std::pair<std::string, SavedNodes> last_read = {};
 
-    // WatchdogClient reads the overrides from a real file.
-    void store(const std::string &changes) {
-        overrides = merge_overrides(overrides, changes);
-        std::ofstream(overrides_path(file.work_dir)) << overrides;
+    // Returns the content of the state file.
+    const SavedNodes &saved() {
+        const std::string text = disk.read(state_file_path(file.work_dir))->value_or("");
+        if (text != last_read.first) {
+            last_read = {text, text.empty() ? SavedNodes{} : read_state(text)->nodes};
+        }
+        return last_read.second;
+    }
+    // Only standby_cluster is ever changed.
+    std::string overrides() const { return disk.read(overrides_path(file.work_dir))->value_or(""); }
+    void apply(std::string_view overrides) {
         config.standby_cluster = file.standby_cluster = standby_cluster_in(overrides).value_or(first_other_site);
     }
 
@@ -59,8 +67,9 @@ struct Machine {
 class Instance final : private WatchdogClient::Host, private RequestHandler::Service {
   public:
     Instance(Chance &chance, Machine &machine)
-        : segment_(make_segment(machine.config)), machine(machine), shared(*segment_),
-          nodes(shared, machine.config, read_back(machine.saved)),
+        : segment_(make_segment(machine.config)), machine(machine), shared(*segment_), files(machine.disk, shared),
+          nodes(shared, machine.config, restore_state(files, shared, machine.config)),
+          state(loop_, files, shared, nodes, machine.config.work_dir),
           operations({.loop = loop_,
                       .shared = shared,
                       .nodes = nodes,
@@ -70,7 +79,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
                       .launch = launcher()}),
           health(chance, machine.network, shared, machine.config,
                  {.node_changed = [this](int node) { on_node_report(node); },
-                  .synchronous_changed = [this] { has_new_standbys_ = true; }}),
+                  .synchronous_changed = [this] { state.save_soon(); }}),
           keeper(chance, machine.network, shared, machine.config, machine.wrong_order),
           scheduler_(shared, nodes, operations), requests_(loop_, shared, nodes, operations, scheduler_, *this) {
         shared.worker(0).state = static_cast<uint32_t>(WorkerState::serving);
@@ -79,11 +88,22 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             watchdog_.emplace(WatchdogClient::Parts{.loop = loop_,
                                                     .shared = shared,
                                                     .config = machine.config,
+                                                    .disk = machine.disk,
+                                                    .files = files,
                                                     .nodes = nodes,
                                                     .operations = operations,
                                                     .scheduler = scheduler_,
                                                     .requests = requests_,
                                                     .host = *this});
+        } else {
+            alone_.emplace(GroupOfOne::Parts{.shared = shared,
+                                             .files = files,
+                                             .state = state,
+                                             .nodes = nodes,
+                                             .operations = operations,
+                                             .scheduler = scheduler_,
+                                             .requests = requests_,
+                                             .check_nodes = [this] { check_nodes(); }});
         }
         on_nodes_changed();
     }
@@ -96,7 +116,9 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
   public:
     Machine &machine;
     SharedState &shared;
+    StoredFiles files;
     NodeTable nodes;
+    StateFile state;
     ClusterOperations operations;
     ModelHealth health;
     ModelKeeper keeper;
@@ -124,11 +146,10 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
             check_nodes();
         }
         if (std::exchange(has_sync_report, false)) {
-            has_new_standbys_ = true;
+            state.save_soon();
             nodes.update_promise();
             if (machine.wrong_order == WrongOrder::list_before_disk) {
-                nodes.note_agreed(nodes.saved_nodes().promise);
-                (void)nodes.take_urgency();
+                nodes.note_agreed(nodes.synchronous_promise());
             }
         }
         shared.worker(0).held = shared.hold();
@@ -161,7 +182,10 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     Status reload(const std::string &changes) override {
         enter();
         if (!changes.empty()) {
-            machine.store(changes);
+            const std::string path = overrides_path(machine.file.work_dir);
+            const std::string overrides = merge_overrides(files.read(path)->value_or(""), changes);
+            files.replace(path, overrides);
+            machine.apply(overrides);
             nodes.configure(machine.config);
             on_configured();
             return Ok{};
@@ -186,14 +210,14 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
 
     void on_nodes_changed() override {
         check_nodes();
-        save_state();
+        state.save();
     }
-    void save_state() {
-        saved_event_ = shared.last_event();
-        saved_epoch_ = nodes.epoch();
-        has_new_standbys_ = false;
-        machine.saved = nodes.saved_nodes();
-        nodes.note_saved();
+    // Call it after a request, as the supervisor's loop would go on.
+    void on_request() {
+        on_nodes_changed();
+        if (alone_) {
+            after_turn();
+        }
     }
 
     // Asks GET /api/v1/health.
@@ -215,11 +239,6 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
                                             .sessions_per_worker = 1,
                                             .nodes = nodes,
                                             .spare_nodes = static_cast<uint32_t>(config.backend_slots) - nodes})));
-    }
-    static SavedNodes read_back(const SavedNodes &saved) {
-        SavedState state;
-        state.nodes = saved;
-        return read_state(write_state(state))->nodes;
     }
 
     std::function<pid_t(OperationContext)> launcher() {
@@ -263,19 +282,10 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     }
 
     void after_turn() {
-        if (watchdog_) {
-            watchdog_->after_turn();
-        }
-        const NodeTable::Urgency urgency = nodes.take_urgency();
-        if (urgency == NodeTable::Urgency::now ||
-            std::exchange(saved_operation_, shared.last_operation()) != shared.last_operation()) {
-            save_state();
-        }
-        const bool changed = urgency == NodeTable::Urgency::soon || shared.last_event() != saved_event_ ||
-                             nodes.epoch() != saved_epoch_ || has_new_standbys_;
-        if (changed && !save_timer_.pending()) {
-            save_timer_.arm<&Instance::save_state>(loop_, std::chrono::milliseconds(200), this);
-        }
+        do {
+            (watchdog_ ? static_cast<Agreement &>(*watchdog_) : *alone_).after_turn();
+            state.after_turn();
+        } while (machine.disk.finish_until(now_us) && alone_);
     }
 
     bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override {
@@ -298,12 +308,8 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     Scheduler scheduler_;
     RequestHandler requests_;
     std::optional<WatchdogClient> watchdog_;
+    std::optional<GroupOfOne> alone_;
     TimerEvent node_timer_;
-    TimerEvent save_timer_;
-    uint64_t saved_event_ = 0;
-    uint64_t saved_epoch_ = 0;
-    uint64_t saved_operation_ = 0;
-    bool has_new_standbys_ = false;
 };
 
 using Instances = std::vector<std::unique_ptr<Instance>>; // by the pgbalancers' numbers; null = not running

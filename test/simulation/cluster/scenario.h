@@ -45,6 +45,7 @@ struct Plan {
     int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
     Script script = Script::none; // if set, replaces the random trouble
     bool has_other_site = false;  // see site_scenario.h
+    bool has_slow_disks = false;  // so that a pgbalancer that is killed loses writes, as in a power failure
 };
 
 class Scenario : protected Cluster {
@@ -67,6 +68,9 @@ class Scenario : protected Cluster {
             machine.network.passes_commands = seed % 3 == 0;
             machine.file.failover_require_stop = seed % 5 < 2;
             machine.wrong_order = plan.wrong_order;
+            if (plan.has_slow_disks) {
+                machine.disk.make_slow(seed * 3 + static_cast<unsigned>(machine.file.pgbalancer_node_id));
+            }
             machine.file.synchronous_mode = usual_mode();
             machine.file.synchronous_node_count = seed % 13 < 4 ? 2 : 1;
             if (seed % 7 == 0) {
@@ -194,7 +198,7 @@ class Scenario : protected Cluster {
             cut_off_server(0, -1, INT64_MAX);
         } else if (Instance *instance = leader()) {
             note_request("promote", instance->operations.promote(-1, {}).message);
-            instance->on_nodes_changed();
+            instance->on_request();
         }
         run_until([this] { return steps_to_crash_ == 0; }, 15 * kSecond);
         steps_to_crash_ = 0;
@@ -240,7 +244,7 @@ class Scenario : protected Cluster {
         note_request(
             "restart",
             leader()->operations.restart({.node = node, .force = false, .conditions = {}, .timeout = {}}).message);
-        leader()->on_nodes_changed();
+        leader()->on_request();
         if (!run_until([this] { return servers_[0].restart_ends_us != 0; }, 10 * kSecond)) {
             return servers_.violate("the requested restart has not begun");
         }
@@ -362,12 +366,12 @@ class Scenario : protected Cluster {
             servers_[other].cut_off_until_us = now_us + kAgeUs + kSecond;
         }
         use_snapshot(1);
-        const SavedNodes backup = machines_[has_peers() ? 1 : 0].saved;
+        const auto backup = machines_[has_peers() ? 1 : 0].disk.files;
         run_until([] { return false; }, kAgeUs);
         use_snapshot(1);
         if (restores_pgbalancer_) {
             stop_pgbalancer(1);
-            machines_[1].saved = backup;
+            machines_[1].disk.files = backup;
             clients_[1].restarts_at_us = now_us;
             watchdog_.hand_over(1);
         }
@@ -400,8 +404,10 @@ class Scenario : protected Cluster {
         const bool is_clean = processes.empty() && plan_.crash_step == 0 && chance_.percent(40);
         TRACE("pgbalancer {} {}", number, is_clean ? "stops" : "is killed");
         if (is_clean) {
-            instance->save_state();
+            instance->state.save();
+            machines_[number].disk.finish_until(INT64_MAX);
         }
+        totals_.lost_writes += machines_[number].disk.lose_power();
         watchdog_.on_stop(number);
         totals_.interruptions += processes.empty() ? 0 : 1;
         if (!processes.empty() && chance_.percent(50)) {
@@ -503,7 +509,7 @@ class Scenario : protected Cluster {
         } else {
             note_request("cancel", operations.cancel(0, false).message);
         }
-        instance->on_nodes_changed();
+        instance->on_request();
     }
 
     static void note_request(const std::string &request, const std::string &answer) {
@@ -617,7 +623,7 @@ class Scenario : protected Cluster {
             for (int node = 0; node < instance->nodes.size() && instance->decides(); node++) {
                 if (is_taken_out(current_snapshot(instance->shared, node).status)) {
                     (void)instance->nodes.enable(node);
-                    instance->on_nodes_changed();
+                    instance->on_request();
                 }
             }
         }
@@ -652,7 +658,7 @@ class Scenario : protected Cluster {
                 break;
             }
         }
-        instance->on_nodes_changed();
+        instance->on_request();
     }
 
     const Plan plan_;

@@ -6,7 +6,6 @@
 
 #include "shm/names.h"
 #include "simulation/cluster/scenario.h"
-#include "unit/config/test_configs.h"
 
 namespace pgbalancer::test {
 
@@ -28,7 +27,6 @@ class SiteScenario final : private Scenario {
         }
         for (Machine &machine : machines_) {
             machine.network.cut_off_until_us.resize(static_cast<size_t>(servers_.total()));
-            machine.file.work_dir = work_dirs_.emplace_back().path();
             machine.file.replication_user = "replicator";
             machine.file.standby_cluster = machine.first_other_site = other_primary_ < 0 ? "" : other_hosts_;
         }
@@ -145,7 +143,7 @@ class SiteScenario final : private Scenario {
 
     // Returns standby_cluster as it is stored, or as the three pgbalancers have agreed on it.
     std::string agreed_site() const {
-        return standby_cluster_in(has_peers() ? watchdog_.agreed_overrides() : machines_[0].overrides)
+        return standby_cluster_in(has_peers() ? watchdog_.agreed_overrides() : machines_[0].overrides())
             .value_or(machines_[0].first_other_site);
     }
 
@@ -174,7 +172,7 @@ class SiteScenario final : private Scenario {
             }
             has_asked_ = true;
         }
-        instance->on_nodes_changed();
+        instance->on_request();
     }
 
     void remove_parameter() {
@@ -359,7 +357,6 @@ class SiteScenario final : private Scenario {
     const int first_other_ = servers_.count();
     std::string own_hosts_;
     std::string other_hosts_;
-    std::deque<TempDirectory> work_dirs_;
     int other_primary_ = -1;             // it may be down; -1 = the other site follows this one
     std::optional<Commit> other_commit_; // the other site's last
     std::optional<Commit> handed_over_;  // the same, from its demotion until either site has a primary

@@ -54,10 +54,10 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     void end_program();
     int life() const { return life_; }
     bool allows_upgrade() const { return !leaves_ && hold_ == 0; }
-    // What was not written through is as it was.
+    // The file that is never synced is as it was before its last change, or empty.
     void lose_power() {
         kill();
-        agreed_ = agreed_before_;
+        agreed_ = life_ % 2 == 0 ? "" : agreed_before_;
     }
     void lose_disk() {
         lose_directory();

@@ -43,6 +43,19 @@ struct StubService final : RequestHandler::Service {
     void on_nodes_changed() override {}
 };
 
+// Agrees on every change at once.
+struct StubGroup final : Agreement {
+    void after_turn() override {}
+    int self() const override { return -1; }
+    bool leads() const override { return true; }
+    uint64_t note_change() override { return 0; }
+    ChangeStatus status_of(uint64_t) const override { return ChangeStatus::in_force; }
+    void begin_hold() override {}
+    int promised_node() const override { return -1; }
+    bool majority_finds_lost(int) const override { return true; }
+    bool majority_has_lost_primary() const override { return true; }
+};
+
 struct Told {
     AnswerCode code;
     std::string message;
@@ -73,6 +86,7 @@ struct Fixture {
     EventLoop loop;
     StubOperations operations;
     StubService service;
+    StubGroup group;
     Scheduler scheduler{shared, nodes, operations};
     RequestHandler requests{loop, shared, nodes, operations, scheduler, service};
     Operator who;
@@ -80,6 +94,8 @@ struct Fixture {
 
     explicit Fixture(int primary_id = 0, int standby_id = 1) : config(primary_and_standby(primary_id, standby_id)) {
         (void)log_configure({.file = {}, .level = LogLevel::fatal});
+        requests.join(group);
+        scheduler.join(group);
         (void)shared.begin_worker(0);
         see(0, false);
         see(1, true);

@@ -1,5 +1,6 @@
 // What survives a restart, and state files that were edited or cut off.
 #include "main/nodes/stored_state.h"
+#include "main/storage/state_file.h"
 
 #include <cstdio>
 #include <cstdlib>
@@ -250,7 +251,7 @@ TEST(invalid_files_are_refused_and_invalid_values_skipped) {
 struct Place {
     char directory[32] = "/tmp/pgbalancer-state-XXXXXX";
     std::string path;
-    Place() : path(std::string(mkdtemp(directory)) + "/state") {}
+    Place() : path(state_file_path(mkdtemp(directory))) {}
     ~Place() {
         unlink(path.c_str());
         rmdir(directory);
@@ -269,8 +270,11 @@ TEST(node_numbers_are_restored_as_indexes) {
     config.backends[1].id = NodeNumber{3};
     config.backends[2].id = NodeNumber{7};
     auto shared = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
-    StateFile state(place.path);
-    const SavedNodes nodes = state.restore(*shared, config);
+    config.work_dir = place.directory;
+    EventLoop loop;
+    BackgroundDisk disk(loop);
+    StoredFiles files(disk, *shared);
+    const SavedNodes nodes = restore_state(files, *shared, config);
     Event event;
     Operation operation;
     const bool found = shared->read_event(300, event) && shared->read_operation(4, operation);
@@ -281,10 +285,11 @@ TEST(node_numbers_are_restored_as_indexes) {
     for (uint64_t i = 0; i < kEventEntries; i++) { // the failover is there after that, and after the restart
         shared->append_event({});
     }
-    const NodeTable table(*shared, config, nodes);
-    state.save(table, *shared);
+    NodeTable table(*shared, config, nodes);
+    StateFile(loop, files, *shared, table, config.work_dir).save();
+    disk.finish_all();
     auto after = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
-    const uint64_t epoch = state.restore(*after, config).epoch;
+    const uint64_t epoch = restore_state(files, *after, config).epoch;
     Event again;
     after->for_each_event([&again](const Event &one) { again = one.number == 300 ? one : again; });
     const bool kept = again.number == 300;

@@ -43,6 +43,8 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     WatchdogShm &watchdog = shared.watchdog();
     NodeTable nodes{shared, config};
     EventLoop loop;
+    BackgroundDisk disk{loop};
+    StoredFiles files{disk, shared};
     ProcessTitle title{1, arguments};
     ClusterOperations operations{{.loop = loop, .shared = shared, .nodes = nodes, .title = title, .config = config}};
     Scheduler scheduler{shared, nodes, operations};
@@ -59,6 +61,8 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     WatchdogClient client{{.loop = loop,
                            .shared = shared,
                            .config = config,
+                           .disk = disk,
+                           .files = files,
                            .nodes = nodes,
                            .operations = operations,
                            .scheduler = scheduler,
