@@ -94,7 +94,8 @@ Result<ReloadResult> seal_unless_needed(const Config &running, ConfigLoad &load,
     auto sealed = seal_configuration(running, load);
     for (size_t i = 0; sealed && i < running.backends.size(); i++) {
         const bool is_removed = !running.backends[i].removed && sealed->config.backends[i].removed;
-        if (const std::string why = is_removed ? operations.why_needed(static_cast<int>(i)) : ""; !why.empty()) {
+        if (const std::string why = is_removed ? operations.current().why_needed(static_cast<int>(i)) : "";
+            !why.empty()) {
             return make_error("node {} cannot be removed or get another address while {}", running.backends[i].id, why);
         }
     }
@@ -306,7 +307,8 @@ void Supervisor::free_node_slots() {
     for (size_t i = 0; i < config_.backends.size() && heard && !operations_.running(); i++) {
         BackendConfig &backend = config_.backends[i];
         const int node = static_cast<int>(i);
-        backend.vacant = backend.removed && node != operations_.former_primary() && !shared_.is_connected(node);
+        backend.vacant =
+            backend.removed && node != operations_.current().former_primary() && !shared_.is_connected(node);
     }
 }
 

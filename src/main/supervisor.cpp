@@ -45,7 +45,7 @@ Supervisor::Supervisor(Config config, Parts parts)
                                                                            .disk = disk_,
                                                                            .files = files_,
                                                                            .nodes = nodes_,
-                                                                           .operations = operations_,
+                                                                           .operation = operations_.current(),
                                                                            .scheduler = scheduler_,
                                                                            .requests = requests_,
                                                                            .host = *this});
@@ -54,7 +54,7 @@ Supervisor::Supervisor(Config config, Parts parts)
                                                                 .files = files_,
                                                                 .state = state_,
                                                                 .nodes = nodes_,
-                                                                .operations = operations_,
+                                                                .operation = operations_.current(),
                                                                 .scheduler = scheduler_,
                                                                 .requests = requests_,
                                                                 .check_nodes = [this] { check_nodes(); }});

@@ -113,7 +113,7 @@ void Supervisor::reap(pid_t pid, int wait_status) {
     if (children_.find(pid) == nullptr) {
         log_crash(pid, wait_status);
     }
-    if (operations_.reap(pid, wait_status)) {
+    if (operations_.current().reap(pid, wait_status)) {
         // The operation may have changed the servers, so have health check them all now.
         for (int node = 0; node < nodes_.size(); node++) {
             suspect(node);
@@ -551,7 +551,7 @@ void Supervisor::begin_shutdown(ShutDownMode mode) {
            kNames[static_cast<size_t>(mode)]);
     const bool first = !stopping_;
     stopping_ = mode;
-    operations_.stop();
+    operations_.current().stop();
     address_.stop();
     shutdown_phase_began_ = monotonic_now();
     if (first) {
@@ -579,8 +579,8 @@ void Supervisor::continue_shutdown() {
                             .leave = children_.running(ChildKind::watchdog) == 0 ? Leave::none
                                      : left_                                     ? Leave::begun
                                                                                  : Leave::due,
-                            .holds_sessions =
-                                operations_.holds_sessions() || (watchdog_ && watchdog_->awaits_agreed_result())};
+                            .holds_sessions = operations_.current().holds_sessions() ||
+                                              (watchdog_ && watchdog_->awaits_agreed_result())};
     switch (decide_shutdown(view)) {
     case ShutdownStep::wait: {
         const auto grace = others_stopping_ ? kOthersGrace : left_ ? kLeaveGrace : kFastGrace;
@@ -614,7 +614,7 @@ void Supervisor::continue_shutdown() {
         }
         break;
     case ShutdownStep::await_operation:
-        operations_.abandon();
+        operations_.current().abandon();
         shutdown_timer_.arm<&Supervisor::continue_shutdown>(
             loop_, std::chrono::duration_cast<std::chrono::microseconds>(kOperationGrace - view.in_phase) + 1ms, this);
         break;

@@ -208,7 +208,7 @@ void Supervisor::take_inheritance() {
     shared_.watchdog().upgraded_in_term = static_cast<int64_t>(inheritance.led_term);
     if (inheritance.had_primary) {
         nodes_.trust_last_primary();
-        operations_.set_former_primary(nodes_.lineage().last_primary);
+        operations_.current().set_former_primary(nodes_.lineage().last_primary);
     }
     // Its requests wait in the kernel's queue. So a load balancer does not see a moment without a primary.
     if (ChildRecord *restapi = children_.restapi()) {

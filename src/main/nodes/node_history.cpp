@@ -321,7 +321,7 @@ void NodeTable::advance_history() {
                .is_back = is_back});
     }
     if (promotion().is_promised() && !is_held_for_promotion()) {
-        shared_.set_hold(kHoldFailover, true); // before the primary is published; ClusterOperations ends the hold
+        shared_.set_hold(kHoldFailover, true); // before the primary is published; CurrentOperation ends the hold
     }
     shared_.note_lineage(history, lineage_.last_primary);
 }

@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/text.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/current_operation.h"
 #include "main/operations/operation_policy.h"
 #include "shm/names.h"
 
@@ -24,7 +24,7 @@ bool is_over(const AgreedOperation &operation, OperationKind kind) {
 // ---- Proposing the operation's state ----
 
 // Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
-void ClusterOperations::update_record(bool at_once) {
+void CurrentOperation::update_record(bool at_once) {
     const auto now = monotonic_now();
     if (at_once || now - record_updated_at_ >= kProgressInterval) {
         record_updated_at_ = now;
@@ -34,22 +34,14 @@ void ClusterOperations::update_record(bool at_once) {
 
 // ---- On a follower ----
 
-// A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
-NextCheck ClusterOperations::check_as_follower() {
-    leads_since_ = 0ns;
-    rejoin_ = {};
-    restart_ends_at_.reset();
-    (void)failover_due();
-    return std::nullopt;
-}
-
-void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
-    const bool ours = operation_.id == agreed.published.id && (link_ != nullptr || operation_.ended_us != 0);
+void CurrentOperation::take_over(const AgreedOperation &agreed, bool leads) {
+    const bool ours =
+        operation_.id == agreed.published.id && (run_.stage() == RunStage::running || operation_.ended_us != 0);
     const OperationTakeover takeover =
         decide_operation_takeover(agreed, {.leads = leads,
                                            .self = group_->self(),
                                            .primary = shared_.primary_node(),
-                                           .has_process = ours && !pending_start_ && !stopped_,
+                                           .has_process = ours && run_.stage() != RunStage::proposed && !stopped_,
                                            .has_promise = promotion().is_promised()});
     const AgreedOperation before = std::exchange(record_, without_promise(agreed, promotion()));
     if (takeover.step == TakeoverStep::keep) {
@@ -57,25 +49,23 @@ void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
     } else {
         abandon_as_follower();
     }
-    agreed_holds_ = session_holds(agreed);
+    holds_.note_agreed(agreed);
     apply_agreed(before);
-    unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
-    finish_takeover();
+    if (takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail) {
+        finish_takeover();
+    }
 }
 
-void ClusterOperations::finish_takeover() {
-    if (!unfinished_) {
-        return;
-    }
+// Fails the operation that an earlier leader has left, or starts it again.
+void CurrentOperation::finish_takeover() {
     const OperationTakeover takeover = decide_operation_takeover(record_, {.leads = true,
                                                                            .self = group_->self(),
                                                                            .primary = shared_.primary_node(),
                                                                            .has_promise = promotion().is_promised()});
     const bool start_again = takeover.step == TakeoverStep::start_again;
-    if (start_again && (pid_ != 0 || stopped_)) {
+    if (start_again && (run_.replace() || stopped_)) {
         return; // retried when the old operation's process ends; during a shutdown, left to the next leader
     }
-    unfinished_ = false;
     operation_ = record_.published;
     if (!start_again) {
         finish(OperationState::failed, takeover.why, false);
@@ -89,26 +79,23 @@ void ClusterOperations::finish_takeover() {
     record_.published = operation_;
     record_.peer = group_->self();
     record_.attempt++;
-    pending_start_ = Options{.force = true, .given_up_us = record_.given_up_us};
+    propose({.force = true, .given_up_us = record_.given_up_us});
 }
 
 // Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
-void ClusterOperations::abandon_as_follower() {
-    if (std::exchange(pending_start_, std::nullopt)) {
+void CurrentOperation::abandon_as_follower() {
+    if (run_.stage() == RunStage::proposed) {
         log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
-    }
-    if (link_) {
+    } else if (run_.stage() == RunStage::running) {
         log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
                name_of(operation_.kind));
-        abandon();
     }
-    abandoned_ = pid_ != 0;
-    canceled_.reset();
-    held_since_ = 0ns;
-    request_.reset();
+    run_.disown();
+    exchange_ = {};
+    (void)holds_.end_timing();
 }
 
-void ClusterOperations::apply_agreed(const AgreedOperation &before) {
+void CurrentOperation::apply_agreed(const AgreedOperation &before) {
     const Operation &published = record_.published;
     Operation known;
     if (published.id != 0 && (!shared_.read_operation(published.id, known) || !(known == published))) {
@@ -142,16 +129,29 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
 
 // ---- On the leader ----
 
-void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
+void CurrentOperation::on_agreed(const AgreedOperation &agreed) {
     const bool ours = agreed.peer == group_->self() && agreed.attempt == record_.attempt;
-    if (pending_start_ && agreed.published.id == operation_.id && ours) {
-        const Options options = *std::exchange(pending_start_, std::nullopt);
-        if (Status started = start(options); !started) {
-            finish(OperationState::failed, started.error().message);
-        }
+    if (run_.stage() == RunStage::proposed && agreed.published.id == operation_.id && ours) {
+        start();
     }
     answer_request();
-    agreed_holds_ = session_holds(agreed);
+    holds_.note_agreed(agreed);
+    apply_holds();
+}
+
+void CurrentOperation::hold_for_new_primary(bool on) {
+    const bool has_other_owner = promotion().is_promised() || moves_primary();
+    if (!has_other_owner && on != ((record_.hold & kHoldFailover) != 0)) {
+        record_.hold ^= kHoldFailover;
+        if (on) {
+            group_->begin_hold();
+        }
+        apply_holds();
+    }
+}
+
+void CurrentOperation::note_missing(MissingNodes missing) {
+    holds_.note_missing(missing);
     apply_holds();
 }
 

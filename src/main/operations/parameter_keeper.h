@@ -6,7 +6,7 @@
 
 #include "config/config.h"
 #include "failover/parameter_task.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/operations.h"
 #include "main/process/child_process.h"
 #include "main/requests/request_handler.h"
 #include "shm/shared_state.h"

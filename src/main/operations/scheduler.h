@@ -5,7 +5,8 @@
 #pragma once
 
 #include "main/nodes/node_table.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/operation_policy.h"
+#include "main/operations/operations.h"
 #include "main/requests/agreement.h"
 #include "shm/shared_state.h"
 

@@ -7,7 +7,7 @@
 namespace pgbalancer {
 
 GroupOfOne::GroupOfOne(Parts parts) : parts_(std::move(parts)) {
-    parts_.operations.join(*this);
+    parts_.operation.join(*this);
     parts_.requests.join(*this);
     parts_.scheduler.join(*this);
 }
@@ -37,7 +37,7 @@ Agreement::ChangeStatus GroupOfOne::status_of(uint64_t change) const {
 // An operation starts when it is on disk. Its hold ends when the new primary is, so no commit is acknowledged on a
 // server that a restart would not know. Returns true if a proposal has been agreed.
 bool GroupOfOne::agree_on_operation() {
-    const AgreedOperation operation = parts_.operations.record();
+    const AgreedOperation operation = parts_.operation.record();
     if (operation.published.id != proposed_.published.id || session_holds(operation) != session_holds(proposed_)) {
         proposed_ = operation;
         proposals_.push_back({.change = note_change(), .operation = operation});
@@ -47,7 +47,7 @@ bool GroupOfOne::agree_on_operation() {
     }
     const Proposal agreed = proposals_.front();
     proposals_.pop_front();
-    parts_.operations.on_agreed(agreed.operation);
+    parts_.operation.on_agreed(agreed.operation);
     return true;
 }
 

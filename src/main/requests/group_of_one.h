@@ -7,7 +7,7 @@
 
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/current_operation.h"
 #include "main/operations/scheduler.h"
 #include "main/requests/agreement.h"
 #include "main/requests/request_handler.h"
@@ -28,7 +28,7 @@ class GroupOfOne final : public Agreement {
         const StoredFiles &files;
         StateFile &state;
         NodeTable &nodes;
-        ClusterOperations &operations;
+        CurrentOperation &operation;
         Scheduler &scheduler;
         RequestHandler &requests;
         std::function<void()> check_nodes; // runs the supervisor's decisions again

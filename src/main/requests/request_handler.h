@@ -10,7 +10,7 @@
 #include "common/unique_fd.h"
 #include "ipc/control_channel.h"
 #include "main/nodes/node_table.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/operations.h"
 #include "main/operations/scheduler.h"
 #include "main/requests/agreement.h"
 #include "main/requests/maintenance.h"

@@ -69,7 +69,7 @@ WatchdogClient::WatchdogClient(Parts parts)
       parameters_(std::bind_front(&Host::reload, &parts.host)) {
     read_parameters();
     parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
-    parts_.operations.join(*this);
+    parts_.operation.join(*this);
     parts_.requests.join(*this);
     parts_.scheduler.join(*this);
     leader_change_timer_.arm<&WatchdogClient::record_leader_change>(parts_.loop, kLeaderChangeInterval, this, true);
@@ -271,7 +271,7 @@ void WatchdogClient::adopt_all(bool leads) {
         adopted_ = true;
     }
     find_missing_nodes(true);
-    parts_.operations.take_over(agreed_operation(), leads);
+    parts_.operation.take_over(agreed_operation(), leads);
     if (leads) {
         parts_.nodes.set_peer_role(NodeTable::PeerRole::leads);
     }
@@ -283,7 +283,7 @@ void WatchdogClient::adopt_decisions() {
     parts_.nodes.note_agreed(agreed_.state.nodes.promise);
     parts_.nodes.agree(index_of(agreed_.state.nodes.primary));
     find_missing_nodes(false);
-    parts_.operations.on_agreed(agreed_operation());
+    parts_.operation.on_agreed(agreed_operation());
     finish_adoption(true);
 }
 
@@ -406,7 +406,7 @@ void WatchdogClient::find_missing_nodes(bool adopts) {
     if (lacks_promised_node() && promised_node() >= 0) { // a reload has added the node
         parts_.nodes.note_promotion({PromotionEvent::promised, {.node = parts_.nodes.id(promised_node())}});
     }
-    parts_.operations.note_missing(
+    parts_.operation.note_missing(
         {.promised = promised, .primary = missing_primary_ ? missing_primary_->id : kNoNodeNumber});
 }
 
@@ -418,7 +418,7 @@ bool WatchdogClient::lacks_promised_node() const {
 
 void WatchdogClient::synchronize() {
     if (leads_) {
-        parts_.operations.hold_for_new_primary(wants_other_primary());
+        parts_.operation.hold_for_new_primary(wants_other_primary());
         propose();
     }
     report_progress();
@@ -493,7 +493,7 @@ ClusterState WatchdogClient::local_state() const {
     const ClusterState &agreed = agreed_.state;
     const NodeTable &nodes = parts_.nodes;
     const auto number_at = [&nodes](int index) { return nodes.id(index); };
-    const AgreedOperation operation = parts_.operations.record();
+    const AgreedOperation operation = parts_.operation.record();
     ClusterState state{.nodes = nodes.saved_nodes(),
                        .operation = convert_nodes(operation, number_at),
                        .schedules = {},
@@ -537,7 +537,7 @@ int WatchdogClient::primary_to_agree() const {
     const int nominee = parts_.nodes.nominee();
     const int agreed = parts_.nodes.agreed_primary();
     const bool promoted = parts_.nodes.promotion().stage == PromotionStage::promoted;
-    const bool is_held = session_holds(parts_.operations.record()) != 0 && shared_.peers_comply() &&
+    const bool is_held = session_holds(parts_.operation.record()) != 0 && shared_.peers_comply() &&
                          shared_.watchdog().hold_revision.load(std::memory_order_relaxed) != 0;
     return agreed < 0 || promoted || (is_held && wants_other_primary()) ? nominee : agreed;
 }
@@ -565,7 +565,7 @@ void WatchdogClient::poll_as_leader() {
 
 bool WatchdogClient::awaits_agreed_result() const {
     const SavedAgreedOperation &agreed = agreed_.state.operation;
-    return leads_ && parts_.operations.record().promoted && agreed.published.state == OperationState::running &&
+    return leads_ && parts_.operation.record().promoted && agreed.published.state == OperationState::running &&
            (!agreed.promoted || agreed.published.kind == OperationKind::restart);
 }
 
@@ -573,7 +573,7 @@ bool WatchdogClient::awaits_agreed_result() const {
 // comply with; on_all_agreed() sets it once a hold is agreed.
 void WatchdogClient::publish_hold() {
     WatchdogShm &watchdog = shared_.watchdog();
-    const uint64_t held = parts_.operations.record().hold;
+    const uint64_t held = parts_.operation.record().hold;
     watchdog.hold_is_final.store((held & kHoldFailover) != 0, std::memory_order_release);
     if (held == 0 && !parts_.requests.awaits_others() && !awaits_agreed_result()) {
         watchdog.hold_revision.store(0, std::memory_order_release);
@@ -613,7 +613,7 @@ bool WatchdogClient::is_in_force() {
 
 // Returns true if no local work that the adopted state holds back is still running.
 bool WatchdogClient::complies() const {
-    const AgreedOperation operation = parts_.operations.record();
+    const AgreedOperation operation = parts_.operation.record();
     const bool restarts = drains_standby(operation) && operation.published.node >= 0;
     if (operation.hold == 0 && parts_.nodes.is_draining()) {
         return false; // an unfinished drain delays compliance, but never an operation's hold

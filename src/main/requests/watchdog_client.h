@@ -14,7 +14,7 @@
 #include "ipc/control_channel.h"
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
-#include "main/operations/cluster_operations.h"
+#include "main/operations/current_operation.h"
 #include "main/operations/scheduler.h"
 #include "main/requests/agreement.h"
 #include "main/requests/leader_requests.h"
@@ -118,7 +118,7 @@ class WatchdogClient final : public Agreement {
         Disk &disk;
         const StoredFiles &files;
         NodeTable &nodes;
-        ClusterOperations &operations;
+        CurrentOperation &operation;
         Scheduler &scheduler;
         RequestHandler &requests;
         Host &host;

@@ -179,7 +179,7 @@ class Cluster {
         may_promote_ =
             may_promote_ || (instance->shared.primary_node() >= 0 && !is_standby_cluster(instance->machine.config));
         if (has_peers() && was_idle && instance->operations.running() &&
-            instance->operations.record().published.kind == OperationKind::failover) {
+            instance->operations.current().record().published.kind == OperationKind::failover) {
             check_consensus(number);
         }
         run_client(number);

@@ -91,7 +91,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
                                                     .disk = machine.disk,
                                                     .files = files,
                                                     .nodes = nodes,
-                                                    .operations = operations,
+                                                    .operation = operations.current(),
                                                     .scheduler = scheduler_,
                                                     .requests = requests_,
                                                     .host = *this});
@@ -100,7 +100,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
                                              .files = files,
                                              .state = state,
                                              .nodes = nodes,
-                                             .operations = operations,
+                                             .operation = operations.current(),
                                              .scheduler = scheduler_,
                                              .requests = requests_,
                                              .check_nodes = [this] { check_nodes(); }});
@@ -170,7 +170,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
 
     void reap(pid_t pid, int wait_status) {
         enter();
-        operations.reap(pid, wait_status);
+        operations.current().reap(pid, wait_status);
         for (int node = 0; node < nodes.size(); node++) {
             health.suspect(node);
         }
@@ -193,8 +193,8 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
         Config next = config_after_reload(machine.config, machine.file);
         for (int node = 0; node < nodes.size(); node++) {
             if (next.backends[node].removed && !machine.config.backends[node].removed &&
-                !operations.why_needed(node).empty()) {
-                return Error{operations.why_needed(node)};
+                !operations.current().why_needed(node).empty()) {
+                return Error{operations.current().why_needed(node)};
             }
         }
         const std::vector<int> before = machine.network.server_of;

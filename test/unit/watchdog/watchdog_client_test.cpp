@@ -64,7 +64,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
                            .disk = disk,
                            .files = files,
                            .nodes = nodes,
-                           .operations = operations,
+                           .operation = operations.current(),
                            .scheduler = scheduler,
                            .requests = requests,
                            .host = *this}};
@@ -140,7 +140,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
         watchdog.complied_revision = agreed.revision(); // a failover waits for the peers
         int status = 0;
         const pid_t pid = wait(&status);
-        return operations.reap(pid, status);
+        return operations.current().reap(pid, status);
     }
 
     void pause(int64_t since_us) { requests.adopt(since_us, shared.maintenance_since_us()); }
@@ -294,7 +294,7 @@ TEST(a_restart_counts_the_proposed_primary_as_the_primary) {
     const auto begun = here.operations.restart({.node = 0, .force = false, .conditions = {}, .timeout = 1s});
     assert_true(begun.code == AnswerCode::begun);
     assert_int_equal(here.nodes.primary(), -1);
-    assert_int_equal(here.operations.record().published.old_primary, 0);
+    assert_int_equal(here.operations.current().record().published.old_primary, 0);
 }
 
 // Returns a state in which pgbalancer 0 runs an operation on the node with this number.
@@ -326,7 +326,7 @@ TEST(an_operation_on_a_node_that_is_missing_here_changes_no_node) {
                 }
                 here.agree(state, takes_over);
                 assert_true(here.nodes.description() == before);
-                assert_true(here.operations.record().published.state != OperationState::running);
+                assert_true(here.operations.current().record().published.state != OperationState::running);
             }
         }
     }
@@ -350,7 +350,7 @@ TEST(an_operation_that_ends_before_its_release_is_agreed_reports_its_hold) {
     (void)here.operations.promote(-1, {.force = true});
     assert_true(here.run_operation());
     assert_true((here.shared.hold() & kNodeHolds) == kHoldFailover);
-    assert_true(here.operations.record().published.hold_us > 0);
+    assert_true(here.operations.current().record().published.hold_us > 0);
 }
 
 TEST(an_earlier_hold_does_not_keep_a_failover_from_holding) {
