@@ -163,7 +163,7 @@ def open_descriptors(pid: int) -> int:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Of its main thread; pgbalancer's processes have no other."""
+    """Of its main thread; pgbalancer's other threads only wait for the disk or a name server."""
     return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 

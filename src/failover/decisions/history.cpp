@@ -31,12 +31,16 @@ bool skips(const Forks &forks, uint32_t timeline) {
     return timeline < forks.timeline && timeline > forks.list.back().timeline && end_of(forks, timeline) == 0;
 }
 
-// Returns true if two history files disagree about a timeline that `theirs` has left.
-bool disagree(const Forks &ours, const Forks &theirs) {
-    return ours.timeline != 0 && theirs.timeline != 0 && std::ranges::any_of(theirs.list, [&](const Fork &fork) {
-               const uint64_t end = end_of(ours, fork.timeline);
-               return fork.timeline != 0 && (end != 0 ? end != fork.lsn : skips(ours, fork.timeline));
-           });
+// Returns true if two history files disagree about a timeline that either has left. Two servers that are promoted
+// independently can reach the same timeline number by different ways.
+bool disagree(const Forks &one, const Forks &other) {
+    const auto contradicts = [](const Forks &ours, const Forks &theirs) {
+        return std::ranges::any_of(theirs.list, [&](const Fork &fork) {
+            const uint64_t end = end_of(ours, fork.timeline);
+            return fork.timeline != 0 && (end != 0 ? end != fork.lsn : skips(ours, fork.timeline));
+        });
+    };
+    return one.timeline != 0 && other.timeline != 0 && (contradicts(one, other) || contradicts(other, one));
 }
 
 // Returns where a server on a newer timeline has left `timeline`, or 0 if that is not known.

@@ -143,6 +143,15 @@ TEST(a_standby_is_past_a_fork_only_with_wal_that_the_other_site_has_given_up) {
     }
 }
 
+TEST(a_standby_that_has_reached_the_sites_timeline_number_by_another_way_is_past_the_fork) {
+    OtherSiteState site;
+    site.timeline = 3;
+    site.forks = {.timeline = 3, .list = {Fork{2, 700}, Fork{1, 500}}};
+    assert_true(is_past_fork(site, {.timeline = 3, .forks = {.timeline = 3, .list = {Fork{1, 500}}}}));
+    assert_false(is_past_fork(site, {.timeline = 3, .forks = site.forks}));
+    assert_false(is_past_fork(site, {.timeline = 2, .lsn = 600, .forks = kForkAt500}));
+}
+
 TEST(the_state_file_tells_a_standby_leader_from_a_primary) {
     Config config;
     config.standby_cluster = "far1,far2";
