@@ -5,9 +5,11 @@ PostgreSQL. That checks the tests themselves against the server they take as the
 are skipped then.
 """
 
+import contextlib
 import os
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import psycopg
@@ -98,6 +100,7 @@ class PgBalancer(_Target):
         self._run_there = cables.run_there() if cables else []
         self.host = cables.there(-1) if cables else HOST
         self._log_began = 0  # what this process has written follows
+        self._launched_at = 0.0
         self._process = None
         if backends is None:
             backends = [(server.host, server.port) for server in cluster.servers]
@@ -148,6 +151,7 @@ class PgBalancer(_Target):
     def launch(self) -> None:
         """Starts the process without waiting for it."""
         assert self._process is None
+        self._launched_at = time.time()
         with open(self._log_path, "ab") as log:
             self._log_began = log.tell()
             # SIGQUIT first of all so that its children go too; they follow a killed supervisor by themselves anyway.
@@ -220,6 +224,13 @@ class PgBalancer(_Target):
         """Runs `pgbalancer -f conf ARGUMENTS` (check, status, reload, stop …) to its end."""
         argv = [self.program, "-f", self.conf_path, *arguments]
         return subprocess.run([str(a) for a in argv], capture_output=True, text=True, timeout=30 * PATIENCE, env=self._environment)
+
+    def status_text(self) -> str:
+        """What `pgbalancer status` prints. Tests poll it, and reading the running process's file costs far less than that command."""
+        with contextlib.suppress(FileNotFoundError), open(f"{self.settings['work_dir']}/pgbalancer.status") as status:
+            if self.running and os.fstat(status.fileno()).st_mtime >= self._launched_at:
+                return status.read()
+        return self.command("status").stdout
 
     @property
     def pid(self) -> int:

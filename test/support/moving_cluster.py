@@ -199,7 +199,7 @@ def await_divergence(balancer, node: int) -> None:
 
 def states(balancer) -> list[str]:
     """Status and role of every node, as its status file says; unlike SHOW that takes no server."""
-    lines = balancer.command("status").stdout.splitlines()
+    lines = balancer.status_text().splitlines()
     return [line.split(" ", 3)[3].split(":")[0] for line in lines if line.startswith("node ")]
 
 

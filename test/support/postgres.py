@@ -55,6 +55,7 @@ SETTINGS = {
     "max_wal_senders": "10",
     "max_replication_slots": "10",
     "wal_keep_size": "64MB",
+    "wal_init_zero": "off",
     "max_wal_size": "512MB",
     "hot_standby_feedback": "on",
     "listen_addresses": HOST,
@@ -304,8 +305,17 @@ class PostgresCluster:
                      "--encoding=UTF8", f"--locale={locale}"]
                 )  # fmt: skip
                 cls._create_users(path)
+                cls._make_small(path)
                 cls._templates[key] = path
             return cls._templates[key]
+
+    @staticmethod
+    def _make_small(data: Path) -> None:
+        """Each test copies the template, and each query of pg_file_settings parses its configuration."""
+        conf = data / "postgresql.conf"
+        conf.write_text("".join(line for line in conf.read_text().splitlines(keepends=True) if line[0].isalpha()))
+        for segment in (data / "pg_wal").glob("0*"):
+            subprocess.run(["fallocate", "--dig-holes", segment], check=True)
 
     @staticmethod
     def _write_hba(server: PostgresServer) -> None:

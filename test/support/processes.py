@@ -1,7 +1,6 @@
 """Child processes that cannot outlive the tests, and what /proc says about a process."""
 
 import contextlib
-import ctypes
 import os
 import pwd
 import re
@@ -11,9 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from .waiting import PATIENCE
-
-_PR_SET_PDEATHSIG = 1
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def server_user() -> str | None:
@@ -28,33 +24,32 @@ def give_to_server_user(path: Path) -> None:
         os.chown(path, account.pw_uid, account.pw_gid)
 
 
+def _through_setpriv(argv, as_server_user: bool, popen_args: dict, *options: str) -> list[str]:
+    """The command line that runs `argv` in the same process. Popen's own user= and preexec_fn= would copy the whole test process."""
+    user = server_user() if as_server_user else None
+    if user:
+        options += (f"--reuid={user}", f"--regid={pwd.getpwnam(user).pw_gid}", "--clear-groups")
+        popen_args.setdefault("cwd", "/")
+    if "LD_PRELOAD" in (popen_args.get("env") or {}):  # it is not for setpriv
+        popen_args["env"] = dict(popen_args["env"])
+        argv = ["/usr/bin/env", "LD_PRELOAD=" + popen_args["env"].pop("LD_PRELOAD"), *argv]
+    return ["/usr/bin/setpriv", *options, "--", *map(str, argv)]
+
+
 def spawn(argv, *, as_server_user: bool = False, death_signal: int = signal.SIGKILL, **popen_args) -> subprocess.Popen:
     """Popen whose child gets `death_signal` when the calling thread dies, kill -9 of the tests included.
 
-    Call it from a thread that lives as long as the child may (the main thread, in fixtures). The signal is set after the
-    change of user, which would clear it: hence Popen's user= and not runuser.
+    Call it from a thread that lives as long as the child may (the main thread, in fixtures).
     """
-    parent = os.getpid()
-
-    def die_with_parent():
-        _libc.prctl(_PR_SET_PDEATHSIG, death_signal)
-        if os.getppid() != parent:
-            os._exit(1)
-
-    user = server_user() if as_server_user else None
-    if user:
-        popen_args |= {"user": user, "group": pwd.getpwnam(user).pw_gid, "extra_groups": []}
-        popen_args.setdefault("cwd", "/")
-    return subprocess.Popen([str(a) for a in argv], preexec_fn=die_with_parent, stdin=subprocess.DEVNULL, **popen_args)
+    command = _through_setpriv(argv, as_server_user, popen_args, "--pdeathsig=" + signal.Signals(death_signal).name)
+    process = subprocess.Popen(command, stdin=subprocess.DEVNULL, **popen_args)
+    process.args = [str(a) for a in argv]
+    return process
 
 
 def run_as_server_user(argv, **run_args) -> subprocess.CompletedProcess:
     """subprocess.run with output captured, as the account PostgreSQL runs as; raises with the output on failure."""
-    user = server_user()
-    if user:
-        run_args |= {"user": user, "group": pwd.getpwnam(user).pw_gid, "extra_groups": []}
-        run_args.setdefault("cwd", "/")
-    done = subprocess.run([str(a) for a in argv], capture_output=True, text=True, **run_args)
+    done = subprocess.run(_through_setpriv(argv, True, run_args), capture_output=True, text=True, **run_args)
     if done.returncode != 0:
         raise RuntimeError(f"{argv[0]} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done

@@ -6,6 +6,7 @@ beside it.
 
 import contextlib
 import functools
+import gc
 import itertools
 
 import pytest
@@ -79,6 +80,11 @@ def pytest_collection_modifyitems(config, items):
         for item in items:
             if plain := item.get_closest_marker("plain_only"):
                 item.add_marker(pytest.mark.skip(reason=plain.args[0]))
+
+
+def pytest_collection_finish():
+    """Otherwise each full garbage collection visits all collected tests, and stops the running one for a tenth of a second."""
+    gc.freeze()
 
 
 @pytest.hookimpl(hookwrapper=True)

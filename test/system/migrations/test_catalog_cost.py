@@ -310,11 +310,30 @@ def test_ddl_causes_one_catalog_query_for_all_workers(session_directory, logged,
     }
     with balancing(session_directory, logged, workers) as balancer, readers_in_all_workers(balancer, dbname) as readers:
         assert catalog_queries(logged.primary)[dbname] == 1
-        for number, (ddl, read) in enumerate(changes.items(), 2):
+        for ddl, read in changes.items():
+            await_condition(lambda: {row["status"] for row in balancer.show("POOL_POOLS")} <= {"idle", "unused"}, what="no check runs")
+            queries, checks = catalog_queries(logged.primary)[dbname], catalog_checks(logged.primary)[dbname]
             readers[0].rows(ddl)
+            allowed = {1} if catalog_checks(logged.primary)[dbname] == checks else {1, 2}  # see the next test
             for reader in readers:
                 await_condition(lambda: route_of(reader, read) == ON_STANDBY, 30, read)
-            assert catalog_queries(logged.primary)[dbname] == number, f"{ddl}\n{history_of(logged.primary, dbname)}\n{balancer.log_text()}"
+            added = catalog_queries(logged.primary)[dbname] - queries
+            assert added in allowed, f"{ddl}\n{history_of(logged.primary, dbname)}\n{balancer.log_text()}"
+
+
+def test_a_check_between_the_commit_of_ddl_and_its_answer_causes_one_more_catalog_query(session_directory, logged, stack):
+    """Until the answer arrives, pgbalancer cannot tell that change from one that has bypassed it."""
+    dbname = make_database(logged)
+    proxy = stack.enter_context(contextlib.closing(HoldingProxy(logged.primary.port)))
+    backends = [*proxy.backends, (logged.standbys[0].host, logged.standbys[0].port)]
+    watched = Watched(logged, stack.enter_context(balancing(session_directory, logged, backends=backends)), dbname)
+    with watched.reader, watched.connect() as migration:
+        proxy.hold(b"CREATE VIEW")
+        migration.send(frontend.query("CREATE VIEW v AS TABLE resting"))
+        assert watched.new_queries(1) == 1
+        proxy.release()
+        migration.receive_ready()
+        assert watched.new_queries(1) == 1
 
 
 BUSY_SCHEMA = f"""

@@ -15,12 +15,12 @@ from support.workloads import POSTGIS, missing_extensions
 
 pytestmark = pytest.mark.pooler_only
 
-# Of PostgreSQL 13 to 18; no release has all of them.
+# Of PostgreSQL 13 to 19; no release has all of them.
 CONTRIB = """
     adminpack amcheck autoinc bloom btree_gin btree_gist citext cube dblink dict_int dict_xsyn earthdistance file_fdw fuzzystrmatch hstore
     insert_username intagg intarray isn lo ltree moddatetime old_snapshot pageinspect pg_buffercache pg_freespacemap pg_logicalinspect
-    pg_prewarm pg_stat_statements pg_surgery pg_trgm pg_visibility pg_walinspect pgcrypto pgrowlocks pgstattuple postgres_fdw refint seg
-    sslinfo tablefunc tcn tsm_system_rows tsm_system_time unaccent uuid-ossp xml2
+    pg_prewarm pg_stash_advice pg_stat_statements pg_surgery pg_trgm pg_visibility pg_walinspect pgcrypto pgrowlocks pgstattuple
+    postgres_fdw refint seg sslinfo tablefunc tcn tsm_system_rows tsm_system_time unaccent uuid-ossp xml2
 """.split()
 
 # Reasons that keep reads on the primary until a new pgbalancer knows the catalog and the standby's position

@@ -1,5 +1,7 @@
 """Statements run on the node where they belong, as the servers' own logs say; their outcome is PostgreSQL's."""
 
+import time
+
 import psycopg
 import pytest
 
@@ -515,12 +517,21 @@ def test_an_error_before_flush_is_skipped_to_sync(client, begin):
     assert client.value("SELECT 1") == "1"
 
 
-def test_a_batch_in_pieces(client, routes):
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_batch_in_pieces(client, routes, is_interrupted):
+    """After 0.1 s of silence, pgbalancer gives an incomplete batch to the primary. A busy machine can make any client that slow."""
     word = tag()
     batch = fe.extended(f"SELECT name FROM items WHERE id = $1::int /* {word} */", [b"9"]) + fe.sync()
-    client.send_split(batch, range(1, len(batch), 7))
+    began = time.monotonic()
+    if is_interrupted:
+        client.send(batch[:-5])
+        await_condition(lambda: routes.nodes(word), what="the batch runs without its Sync")
+        client.send(batch[-5:])
+    else:
+        client.send_split(batch, range(1, len(batch), 7), pause=0.001)
+    was_slow = time.monotonic() - began >= 0.09
     assert kinds(client.receive_ready()) == "12TDCZ"
-    assert routes.nodes(word) in STANDBYS
+    assert routes.nodes(word) in ([PRIMARY] if is_interrupted else [PRIMARY, *STANDBYS] if was_slow else STANDBYS)
 
 
 def test_a_batch_too_long_to_be_kept(client, routes):

@@ -5,6 +5,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "config/config_loader.h"
+#include "main/operations/cluster_operations.h"
 #include "main/process/daemon.h"
 #include "watchdog/mandate/peer_heartbeat.h"
 #include "watchdog/members/agreed_state.h"
