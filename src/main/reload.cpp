@@ -432,7 +432,7 @@ bool Supervisor::take_members(const ControlMessage &message) {
         const auto found = std::ranges::find(config_.members, name, &DiscoveredNode::name);
         leader = found == config_.members.end() ? -1 : nodes_.find_id(found->number);
     }
-    const int before = nodes_.leader();
+    const int before = nodes_.cluster().leader;
     if (nodes_.follow(leader)) {
         on_nodes_changed();
     }

@@ -264,7 +264,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     }
     case ControlType::sync_report:
         state_.save_soon();
-        nodes_.update_promise();
+        nodes_.synchronous().update_promise();
         return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
     case ControlType::request: return take_request(child, message);
@@ -284,7 +284,7 @@ void Supervisor::on_ready(ChildRecord &child) {
     if (child.kind == ChildKind::worker && child.running()) {
         shared_.worker(child.index).state.store(static_cast<uint32_t>(WorkerState::serving), std::memory_order_release);
     }
-    if (child.kind == ChildKind::health && !nodes_.first_check_over()) {
+    if (child.kind == ChildKind::health && !nodes_.cluster().first_check_over) {
         nodes_.limit_first_check();
         check_nodes();
     }

@@ -50,7 +50,7 @@ void Supervisor::check_nodes() {
         update_status();
     }
     for (int node = 0; node < nodes_.size(); node++) {
-        if (nodes_.needs_check(node)) {
+        if (nodes_.cluster().needs_check(node)) {
             suspect(node);
         }
     }

@@ -232,7 +232,7 @@ void Supervisor::check_gate() {
     const std::chrono::nanoseconds waited = monotonic_now() - gate_closed_at_;
     const bool are_restored = children_.ready(ChildKind::worker) == children_.worker_count();
     const bool knows_nodes = (nodes_.primary() >= 0 || !parts_.inheritance.had_primary) &&
-                             (nodes_.first_check_over() || waited >= kGateAwaitsNodes);
+                             (nodes_.cluster().first_check_over || waited >= kGateAwaitsNodes);
     const bool may_write = shared_.watchdog().writes_until_us > monotonic_now_us();
     const bool is_late = waited >= (config_.use_watchdog ? kGateAwaitsPeers : kGateAwaitsPrimary);
     if (!are_restored && waited >= kGateAwaitsWorkers) {

@@ -25,13 +25,13 @@ std::string nodes_text(const SharedState &shared, std::span<const int> nodes) {
 // Returns since when the node's server and the cluster's primary may have different commits. After a restart of
 // pgbalancer, the history shows when the node was replaced as the primary, or else when it went out of use.
 std::string parting_time(const SharedState &shared, const NodeTable &table, int node) {
-    int64_t time_us = table.complete_until_us(node);
+    int64_t time_us = table.cluster().at(node).complete_until_us;
     if (time_us == 0) {
         time_us = read_node_report(shared, node).details.replayed_commit_us;
     }
     if (time_us == 0) {
         shared.for_each_event([&](const Event &event) {
-            const bool has_parted = table.is_former_primary(node)
+            const bool has_parted = table.cluster().at(node).published.former_primary
                                         ? event.type == EventType::primary_changed && event.old_primary == node
                                         : event.type == EventType::node_status && event.node == node &&
                                               event.text.view().starts_with("up ");

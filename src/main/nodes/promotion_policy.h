@@ -1,6 +1,6 @@
 // promotion_policy.h: how the record of a promotion (Promotion in shm/node_layout.h) changes. Pure.
 //
-// NodeTable owns the record, and changes it only by next_promotion(). Each arrow is an event, and most can be skipped:
+// HistoryKeeper changes the record, and only by next_promotion(). Each arrow is an event, and most can be skipped:
 //
 //     none -> chosen -> promised -> promoted -> accepted -> none
 //

@@ -101,9 +101,9 @@ NextCheck AutomaticOperations::failover_due() {
     if (shared_.primary_node() >= 0) {
         former = shared_.primary_node();
     } else if (nodes_.lineage().history.is_standby_site) {
-        former = is_standby_cluster(config_) ? nodes_.last_leader() : -1;
+        former = is_standby_cluster(config_) ? nodes_.cluster().last_leader() : -1;
     } else if (former >= 0) {
-        former = nodes_.present_index(former);
+        former = nodes_.cluster().present_index(former);
     }
     current_.set_former_primary(former);
     if (std::exchange(watched_, former) != former) {
@@ -123,14 +123,14 @@ NextCheck AutomaticOperations::failover_due() {
                                            .is_standby_cluster = follows});
     log_unknown_primary(!was_ever_known && !follows && view.standby);
     const bool alone = view.condition == PrimaryCondition::down && !view.standby &&
-                       (!follows || nodes_.first_check_over()) &&
+                       (!follows || nodes_.cluster().first_check_over) &&
                        !(current_.running() && (current_.restarts_primary() || follows));
     if (!std::exchange(no_candidate_, alone) && alone && current_.group().leads() && !shared_.in_maintenance()) {
         log_at(LogLevel::error, "no failover: {}",
                follows ? "no node can be the standby leader" : "the primary is lost, and no standby can be promoted");
     }
     const auto confirm_time = former < 0 ? (follows ? 0ms : config_.failover_confirm_time)
-                                         : confirm_time_of(config_, nodes_.last_check(former));
+                                         : confirm_time_of(config_, nodes_.cluster().at(former).seen);
     const bool waits = view.condition == PrimaryCondition::down && view.standby && !current_.running() &&
                        !shared_.in_maintenance() && confirm_time > config_.failover_confirm_time;
     if (waits && !awaits_return_) {
@@ -147,7 +147,7 @@ NextCheck AutomaticOperations::failover_due() {
 
 // Logs once that the guard withholds a failover. It is silent while the pgbalancers are about to have a primary.
 void AutomaticOperations::log_unknown_primary(bool is_unknown) {
-    const bool withholds = is_unknown && nodes_.first_check_over() && (shared_.hold() & kHoldFailover) == 0 &&
+    const bool withholds = is_unknown && nodes_.cluster().first_check_over && (shared_.hold() & kHoldFailover) == 0 &&
                            !current_.running() && !nodes_.promotion().is_promised() &&
                            std::ranges::count(node_snapshots(shared_), NodeRole::primary, &NodeSnapshot::role) == 0;
     if (!std::exchange(lacks_first_primary_, withholds) && withholds) {

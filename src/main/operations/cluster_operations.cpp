@@ -109,7 +109,7 @@ Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
             return refused_start(
                 "the primary was detached, but may still be running: attach it first, then request the switchover");
         }
-        if (!force && !nodes_.first_check_over()) {
+        if (!force && !nodes_.cluster().first_check_over) {
             return refused_start(
                 "pgbalancer has just started, and is still looking for the primary: try again in a moment");
         }
@@ -175,7 +175,7 @@ Operations::StartResult ClusterOperations::restart(const Restart &asked) {
     int primary = shared_.primary_node();
     if (primary < 0) {
         // A lost primary is restarted as the primary, with a hold. So is a first primary that is not agreed yet.
-        const int expected = current_.former_primary() >= 0 ? current_.former_primary() : nodes_.nominee();
+        const int expected = current_.former_primary() >= 0 ? current_.former_primary() : nodes_.cluster().nominee();
         primary = expected >= 0 && !is_taken_out(node_snapshots(shared_)[expected].status) ? expected : -1;
     }
     const auto timeout = asked.timeout > 0s ? asked.timeout : config_.startup_grace;
@@ -206,7 +206,7 @@ Operations::StartResult ClusterOperations::take_over_site(Consent consent) {
                                  "primary is running: set it again, or use --force");
         }
     }
-    if (!nodes_.first_check_over() && leader < 0 && !consent.force) {
+    if (!nodes_.cluster().first_check_over && leader < 0 && !consent.force) {
         return refused_start("pgbalancer has just started, and is still checking the nodes: try again in a moment");
     }
     const std::string loss = loss_by_takeover(shared_);

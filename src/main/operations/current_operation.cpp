@@ -5,6 +5,7 @@
 #include "common/text.h"
 #include "config/other_site.h"
 #include "main/nodes/lost_commits.h"
+#include "main/nodes/node_findings.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -160,7 +161,7 @@ void CurrentOperation::start() {
     const OperationOptions &options = run_.options();
     std::vector<int> cascading;
     for (int node = 0; node < parts_.nodes.size(); node++) {
-        if (parts_.nodes.cascades(node)) {
+        if (cascades(parts_.nodes.cluster(), node)) {
             cascading.push_back(node);
         }
     }

@@ -34,7 +34,7 @@ bool OperationHolds::apply(const AgreedOperation &record) {
             }
         }
     }
-    nodes_.update_promise();
+    nodes_.synchronous().update_promise();
     return reasons != 0;
 }
 

@@ -112,7 +112,7 @@ NextCheck Scheduler::check() {
         const bool cancels_recovery = schedule.force && schedule.kind == OperationKind::switchover;
         const ScheduleDecision decision = decide_schedule(
             schedule, {.now_us = now_us,
-                       .settled = nodes_.first_check_over(),
+                       .settled = nodes_.cluster().first_check_over,
                        .busy = operations_.running() && !(cancels_recovery && operations_.runs_recovery()),
                        .nodes_exist = exists(schedule.node) && (schedule.candidate < 0 || exists(schedule.candidate)),
                        .primary = nodes_.primary()});
@@ -178,7 +178,7 @@ uint64_t Scheduler::record(const Schedule &schedule, const std::string &text) {
     log_at(LogLevel::notice, "{}", text);
     Event event = new_event(EventType::schedule, text);
     event.node = schedule.node;
-    event.epoch = nodes_.epoch();
+    event.epoch = nodes_.cluster().epoch;
     return shared_.append_event(event);
 }
 

@@ -5,6 +5,7 @@
 #include "config/other_site.h"
 #include "failover/conditions.h"
 #include "ipc/operation_hints.h"
+#include "main/nodes/node_findings.h"
 #include "pgclient/logins.h"
 
 #include <algorithm>
@@ -45,7 +46,7 @@ NextCheck StandbyRepairs::check_rejoin() {
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             Answers answers = last_answers(shared_, static_cast<int>(i));
             // A standby without a source is meant to read an archive, unless it is the primary that was replaced.
-            const GivenUpTail *tail = nodes_.given_up_tail(static_cast<int>(i));
+            const GivenUpTail *tail = given_up_tail(nodes_.cluster(), static_cast<int>(i));
             const bool should_stream = !has_no_source(answers) || (tail != nullptr && tail->writer == nodes[i].id);
             standbys[i] = {.standby = seen.outcome == CheckOutcome::answered && seen.in_recovery && should_stream,
                            // WAL from an old timeline does not count: it comes from a replaced primary.
@@ -55,7 +56,7 @@ NextCheck StandbyRepairs::check_rejoin() {
                            .is_disconnected = answers["disconnected"] == "true"};
             // A failover that was given up may have pointed the standby at its successor.
             standbys[i].is_disconnected |=
-                has_second_primary && !nodes_.cascades(static_cast<int>(i)) && seen.timeline <= timeline;
+                has_second_primary && !cascades(nodes_.cluster(), static_cast<int>(i)) && seen.timeline <= timeline;
             // In a standby cluster, an idle standby may be a former leader that does not reach the other site.
             standbys[i].is_disconnected |= !site.empty();
             standbys[i].is_left_behind |=
@@ -95,9 +96,9 @@ std::vector<RecoveryCandidate> StandbyRepairs::recovery_candidates() const {
             node.may_be_changed = backends[index].allow_to_failover &&
                                   (primary < 0 ? is_past_fork : backends[primary].allow_to_failover) &&
                                   published.fault != NodeFault::same_server;
-            node.obstacle = nodes_.why_not_overwritten(static_cast<int>(index));
+            node.obstacle = why_not_overwritten(nodes_.cluster(), static_cast<int>(index));
             node.has_diverged = published.fault == NodeFault::diverged || is_past_fork;
-            const GivenUpTail *tail = nodes_.given_up_tail(static_cast<int>(index));
+            const GivenUpTail *tail = given_up_tail(nodes_.cluster(), static_cast<int>(index));
             const bool spares_all = tail == nullptr || (config_.auto_recovery_lossless && !tail->is_unacknowledged);
             node.given_up_us = spares_all ? kNothingGivenUp : tail->time_us;
             if (is_past_fork) {

@@ -53,13 +53,13 @@ bool GroupOfOne::agree_on_operation() {
 
 void GroupOfOne::agree_on_synchronous_promise() {
     // While the state file is unreadable, a change has no write that could be awaited.
-    if (parts_.nodes.synchronous_promise() != proposed_promise_ && parts_.shared.state_file_problem().empty()) {
-        proposed_promise_ = parts_.nodes.synchronous_promise();
+    if (parts_.nodes.synchronous().promise() != proposed_promise_ && parts_.shared.state_file_problem().empty()) {
+        proposed_promise_ = parts_.nodes.synchronous().promise();
         promise_change_ = note_change();
     }
     if (promise_change_ && status_of(*promise_change_) == ChangeStatus::in_force) {
         promise_change_.reset();
-        parts_.nodes.note_agreed(proposed_promise_);
+        parts_.nodes.synchronous().note_agreed(proposed_promise_);
     }
 }
 

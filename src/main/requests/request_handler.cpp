@@ -320,7 +320,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
 }
 
 bool RequestHandler::is_becoming_primary(int node) const {
-    return watchdog_ != nullptr && nodes_.nominee() == node && nodes_.agreed_primary() != node;
+    return watchdog_ != nullptr && nodes_.cluster().nominee() == node && nodes_.agreed_primary() != node;
 }
 
 RequestHandler::Outcome RequestHandler::with_stop_warnings(Outcome outcome, int node) const {
@@ -471,7 +471,7 @@ RequestHandler::Outcome RequestHandler::set_maintenance(bool on) {
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
     Event event = new_event(type);
-    event.epoch = nodes_.epoch();
+    event.epoch = nodes_.cluster().epoch;
     event.duration_us = duration.count();
     shared_.append_event(event);
 }

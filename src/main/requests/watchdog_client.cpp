@@ -68,7 +68,7 @@ WatchdogClient::WatchdogClient(Parts parts)
                        std::bind_front(&Host::send_to_watchdog, &parts.host)),
       parameters_(std::bind_front(&Host::reload, &parts.host)) {
     read_parameters();
-    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
+    parts_.nodes.set_peer_role(PeerRole::follows);
     parts_.operation.join(*this);
     parts_.requests.join(*this);
     parts_.scheduler.join(*this);
@@ -261,7 +261,7 @@ void WatchdogClient::stop_leading() {
 // Adopts the whole agreed state. This instance follows, or has just become the leader.
 void WatchdogClient::adopt_all(bool leads) {
     const ClusterState &state = agreed_.state;
-    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
+    parts_.nodes.set_peer_role(PeerRole::follows);
     if (agreed_.has("nodes") && agreed_.has("cluster")) {
         adopt_nodes(state.nodes);
         parts_.requests.adopt(state.paused_since_us, state.maintenance_since_us);
@@ -273,14 +273,14 @@ void WatchdogClient::adopt_all(bool leads) {
     find_missing_nodes(true);
     parts_.operation.take_over(agreed_operation(), leads);
     if (leads) {
-        parts_.nodes.set_peer_role(NodeTable::PeerRole::leads);
+        parts_.nodes.set_peer_role(PeerRole::leads);
     }
     finish_adoption(leads);
 }
 
 // An established leader adopts only the decisions that must be agreed before they take effect.
 void WatchdogClient::adopt_decisions() {
-    parts_.nodes.note_agreed(agreed_.state.nodes.promise);
+    parts_.nodes.synchronous().note_agreed(agreed_.state.nodes.promise);
     parts_.nodes.agree(index_of(agreed_.state.nodes.primary));
     find_missing_nodes(false);
     parts_.operation.on_agreed(agreed_operation());
@@ -519,7 +519,7 @@ ClusterState WatchdogClient::local_state() const {
 
 // Returns true if the nominee should replace the agreed primary, unless that may be lost to this instance alone.
 bool WatchdogClient::wants_other_primary() const {
-    const int nominee = parts_.nodes.nominee();
+    const int nominee = parts_.nodes.cluster().nominee();
     const int agreed = parts_.nodes.agreed_primary();
     const Promotion &promotion = parts_.nodes.promotion();
     if (agreed < 0 || nominee < 0 || nominee == agreed || promotion.stage == PromotionStage::promoted) {
@@ -534,7 +534,7 @@ bool WatchdogClient::wants_other_primary() const {
 
 // Returns the primary to propose. It changes only when no pgbalancer can write to the agreed one any more.
 int WatchdogClient::primary_to_agree() const {
-    const int nominee = parts_.nodes.nominee();
+    const int nominee = parts_.nodes.cluster().nominee();
     const int agreed = parts_.nodes.agreed_primary();
     const bool promoted = parts_.nodes.promotion().stage == PromotionStage::promoted;
     const bool is_held = session_holds(parts_.operation.record()) != 0 && shared_.peers_comply() &&

@@ -2,6 +2,7 @@
 
 #include "common/log.h"
 #include "common/text.h"
+#include "main/nodes/node_findings.h"
 #include "shm/node_report.h"
 
 #include <algorithm>
@@ -107,8 +108,8 @@ SavedState StateFile::present_state() const {
     state.nodes.has_slots = nodes_.has_slots();
     for (SavedNode &node : state.nodes.nodes) {
         const int index = nodes_.find_id(node.id);
-        node.cascades = nodes_.cascades(index);
-        node.former_primary = nodes_.is_former_primary(index);
+        node.cascades = cascades(nodes_.cluster(), index);
+        node.former_primary = nodes_.cluster().at(index).published.former_primary;
         node.left_behind_at = nodes_.id(nodes_.left_behind_at(index));
     }
     const auto number_at = [this](int index) { return id_of_node(shared_, index); };
@@ -124,7 +125,7 @@ SavedState StateFile::present_state() const {
 void StateFile::save() {
     timer_.disarm();
     saved_event_ = shared_.last_event();
-    saved_epoch_ = nodes_.epoch();
+    saved_epoch_ = nodes_.cluster().epoch;
     saved_operation_ = shared_.last_operation();
     if (work_dir_.empty() || !shared_.state_file_problem().empty()) {
         return;
@@ -142,11 +143,11 @@ void StateFile::save_soon() {
 }
 
 void StateFile::after_turn() {
-    const NodeTable::Urgency urgency = nodes_.take_urgency();
-    if (urgency == NodeTable::Urgency::now || shared_.last_operation() != saved_operation_) {
+    const Urgency urgency = nodes_.take_urgency();
+    if (urgency == Urgency::now || shared_.last_operation() != saved_operation_) {
         save();
-    } else if (urgency == NodeTable::Urgency::soon || shared_.last_event() != saved_event_ ||
-               nodes_.epoch() != saved_epoch_) {
+    } else if (urgency == Urgency::soon || shared_.last_event() != saved_event_ ||
+               nodes_.cluster().epoch != saved_epoch_) {
         save_soon();
     }
 }

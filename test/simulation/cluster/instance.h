@@ -141,15 +141,15 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
 
     // One turn of the supervisor's loop.
     void turn() {
-        if (now_us - started_us >= kSecond && !nodes.first_check_over()) {
+        if (now_us - started_us >= kSecond && !nodes.cluster().first_check_over) {
             nodes.limit_first_check();
             check_nodes();
         }
         if (std::exchange(has_sync_report, false)) {
             state.save_soon();
-            nodes.update_promise();
+            nodes.synchronous().update_promise();
             if (machine.wrong_order == WrongOrder::list_before_disk) {
-                nodes.note_agreed(nodes.synchronous_promise());
+                nodes.synchronous().note_agreed(nodes.synchronous().promise());
             }
         }
         shared.worker(0).held = shared.hold();
@@ -269,7 +269,7 @@ class Instance final : private WatchdogClient::Host, private RequestHandler::Ser
     void check_nodes() override {
         nodes.check();
         for (int node = 0; node < nodes.size(); node++) {
-            if (nodes.needs_check(node)) {
+            if (nodes.cluster().needs_check(node)) {
                 health.suspect(node);
             }
         }

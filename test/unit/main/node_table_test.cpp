@@ -801,7 +801,7 @@ TEST(the_saved_state_applies_after_a_restart) {
     const int older = after.shared.primary_node();
     after.see(0, {.timeline = 3});
     const int same = after.shared.primary_node();
-    const uint64_t epoch = after.table.epoch();
+    const uint64_t epoch = after.table.cluster().epoch;
 
     Config moved = two_nodes();
     moved.backends[1].port++;
@@ -860,7 +860,7 @@ Config three_nodes() {
 
 // Three nodes of a pgbalancer that has peers. The first node runs as the primary.
 struct PeerFixture : Fixture {
-    explicit PeerFixture(NodeTable::PeerRole say, const SavedNodes &saved = {}) : Fixture(three_nodes(), saved) {
+    explicit PeerFixture(PeerRole say, const SavedNodes &saved = {}) : Fixture(three_nodes(), saved) {
         table.set_peer_role(say);
         begin();
         see(2, kStandby);
@@ -869,15 +869,15 @@ struct PeerFixture : Fixture {
 
 // What a leader that sees the first as the primary has to say.
 SavedNodes leaders_view() {
-    PeerFixture leader(NodeTable::PeerRole::leads);
-    leader.table.agree(leader.table.nominee());
+    PeerFixture leader(PeerRole::leads);
+    leader.table.agree(leader.table.cluster().nominee());
     return leader.table.saved_nodes();
 }
 
 TEST(a_leader_waits_until_its_choice_is_agreed) {
-    PeerFixture f(NodeTable::PeerRole::leads);
+    PeerFixture f(PeerRole::leads);
     const int before = f.table.primary();
-    const int nominee = f.table.nominee();
+    const int nominee = f.table.cluster().nominee();
     f.table.agree(nominee);
     assert_int_equal(before, -1);
     assert_int_equal(nominee, 0);
@@ -885,7 +885,7 @@ TEST(a_leader_waits_until_its_choice_is_agreed) {
 }
 
 TEST(a_follower_chooses_no_primary) {
-    PeerFixture f(NodeTable::PeerRole::follows);
+    PeerFixture f(PeerRole::follows);
     const int before = f.table.primary();
     f.table.adopt(leaders_view());
     const int agreed = f.table.primary();
@@ -899,7 +899,7 @@ TEST(a_follower_chooses_no_primary) {
 }
 
 TEST(another_primary_takes_writes_at_once) {
-    PeerFixture f(NodeTable::PeerRole::follows);
+    PeerFixture f(PeerRole::follows);
     SavedNodes agreed = leaders_view();
     f.table.adopt(agreed);
     agreed.primary = NodeNumber{2};
@@ -914,26 +914,26 @@ TEST(another_primary_takes_writes_at_once) {
 }
 
 TEST(an_operations_choice_stands_until_it_is_agreed) {
-    PeerFixture f(NodeTable::PeerRole::leads);
+    PeerFixture f(PeerRole::leads);
     f.table.agree(0);
     f.table.note_promotion({PromotionEvent::promoted, {.node = NodeNumber{1}}});
     f.see(2, kStandby);
-    const int nominee = f.table.nominee();
+    const int nominee = f.table.cluster().nominee();
     const int still = f.table.primary();
     f.table.agree(1);
     assert_int_equal(nominee, 1);
     assert_int_equal(still, 0);
     assert_int_equal(f.table.primary(), 1);
-    assert_int_equal(f.table.nominee(), 1);
+    assert_int_equal(f.table.cluster().nominee(), 1);
 }
 
 TEST(a_follower_adopts_detaches_and_weights) {
-    PeerFixture leader(NodeTable::PeerRole::leads);
+    PeerFixture leader(PeerRole::leads);
     leader.table.agree(0);
     double former = 0;
     leader.table.detach(1, 30s, false);
     leader.table.set_weight(2, 0.5, former);
-    PeerFixture f(NodeTable::PeerRole::follows);
+    PeerFixture f(PeerRole::follows);
     const size_t changes = f.table.adopt(leader.table.saved_nodes()).changes.size();
     const size_t again = f.table.adopt(leader.table.saved_nodes()).changes.size();
     const bool draining = f.snapshot(1).status == NodeStatus::draining;
@@ -997,7 +997,7 @@ TEST(a_failover_on_shared_storage_is_accepted_only_from_another_manager) {
 
 // The leader's name for node 0 leads to the new primary. This machine's still leads to the former one.
 TEST(an_agreed_primary_that_is_the_former_primary_here_is_not_used) {
-    PeerFixture f(NodeTable::PeerRole::follows, leaders_view());
+    PeerFixture f(PeerRole::follows, leaders_view());
     f.see(1, {.timeline = 2, .server = 2, .address = "b"});
     f.table.agree(1);
     f.see(1, {.timeline = 2, .server = 2, .address = "b"});
@@ -1020,7 +1020,7 @@ TEST(unknown_agreed_nodes_are_ignored) {
     agreed.nodes[0].id = NodeNumber{9}; // numbers of discovered nodes may differ
     agreed.nodes[1].port = 1;
     agreed.primary = NodeNumber{9};
-    PeerFixture f(NodeTable::PeerRole::follows);
+    PeerFixture f(PeerRole::follows);
     const NodeTable::Adoption adoption = f.table.adopt(agreed);
     assert_int_equal(adoption.unknown_nodes.size(), 1);
     assert_int_equal(f.table.primary(), 0);
@@ -1028,7 +1028,7 @@ TEST(unknown_agreed_nodes_are_ignored) {
 }
 
 TEST(the_agreed_primary_survives_a_restart) {
-    PeerFixture f(NodeTable::PeerRole::follows, leaders_view());
+    PeerFixture f(PeerRole::follows, leaders_view());
     assert_int_equal(f.table.primary(), 0);
 }
 
@@ -1130,7 +1130,7 @@ TEST(a_standby_that_was_checked_after_the_primary_causes_only_another_check) {
     f.see(0, primary_at(100));
     f.see(1, standby_at(120));
     f.see(2, standby_at(100));
-    const bool waits = f.table.primary() < 0 && f.table.needs_check(0) && f.status(0) == NodeStatus::up;
+    const bool waits = f.table.primary() < 0 && f.table.cluster().needs_check(0) && f.status(0) == NodeStatus::up;
     f.see(0, primary_at(130));
     assert_true(waits);
     assert_int_equal(f.table.primary(), 0);
@@ -1163,13 +1163,13 @@ TEST(an_expected_promotion_ends_when_another_node_takes_writes) {
     const bool is_held = f.table.promotion().is_promised() && (f.shared.hold() & kHoldFailover) != 0;
     f.table.note_promotion({PromotionEvent::given_up}); // an operation has found no request on the standby
     f.shared.set_hold(kHoldFailover, false);
-    const NodeTable::Urgency urgency = f.table.take_urgency();
+    const Urgency urgency = f.table.take_urgency();
     f.see(0, kGone);
     f.see(1, {.timeline = 2, .lsn = 500, .promoted_lsn = 100});
     f.pass(1s);
     assert_int_equal(lacking, -1);
     assert_int_equal(restarted.table.primary(), 1);
-    assert_true(is_held && urgency == NodeTable::Urgency::now);
+    assert_true(is_held && urgency == Urgency::now);
     assert_true(f.table.primary() < 0 && f.status(1) == NodeStatus::quarantined);
 }
 
