@@ -26,8 +26,21 @@ bool ClusterRecord::read_check(int index, NodeObservation &seen) const {
            seen.last_check_us - seen.last_duration_us >= at(index).role_set_us;
 }
 
+bool ClusterRecord::was_checked_before_loss(int index) const {
+    const int last = lineage.last_primary;
+    const NodeObservation &seen = at(index).seen;
+    return last >= 0 && at(last).server.status != NodeStatus::up && seen.outcome == CheckOutcome::answered &&
+           seen.in_recovery && seen.asked_monotonic_us < at(last).lost_monotonic_us;
+}
+
+bool ClusterRecord::holds_up_proof(int index) const {
+    return was_checked_before_loss(index) &&
+           std::ranges::any_of(nodes, [](const NodeRecord &node) { return node.unproven_since != 0ns; });
+}
+
 bool ClusterRecord::needs_check(int index) const {
-    return at(index).unproven_since != 0ns && clock() - at(index).unproven_since < kProofTime;
+    return holds_up_proof(index) ||
+           (at(index).unproven_since != 0ns && clock() - at(index).unproven_since < kProofTime);
 }
 
 bool ClusterRecord::is_duplicate(int index) const {
@@ -91,7 +104,8 @@ std::vector<ClusterNode> ClusterRecord::members() const {
                            .server_key = node.published.server,
                            .may_be_primary = !node.many_servers,
                            .succeeds = was_demoted || (primary_server != 0 && node.published.server == primary_server),
-                           .is_past_fork = node.is_past_fork});
+                           .is_past_fork = node.is_past_fork,
+                           .is_outdated = was_checked_before_loss(i)});
         members.back().unconfirmed =
             node.server.role == NodeRole::standby && i != primary && !is_confirmed(members.back(), lineage, known);
     }

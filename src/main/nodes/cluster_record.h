@@ -63,7 +63,9 @@ struct ClusterRecord : NodeList {
 
     // Reads the node's last health check. Returns false if there is none, or if it began before the role was last set.
     bool read_check(int index, NodeObservation &seen) const;
-    // Returns true if the node may become the primary after one more check, which should be made at once.
+    // Returns true if this standby's last check is too old to judge a server that wants to be the primary.
+    bool holds_up_proof(int index) const;
+    // Returns true if one more check of the node, which should be made at once, may give the cluster a primary.
     bool needs_check(int index) const;
     // Returns true if the node is a primary only because its name leads to the primary, as a reader endpoint can.
     bool is_duplicate(int index) const;
@@ -73,6 +75,9 @@ struct ClusterRecord : NodeList {
     // The servers as failover/history.h and node_policy.h take them.
     ServerHistory server_history(int index) const;
     std::vector<ClusterNode> members() const;
+
+  private:
+    bool was_checked_before_loss(int index) const;
 };
 
 } // namespace pgbalancer

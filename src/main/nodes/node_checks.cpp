@@ -91,6 +91,9 @@ void take_observation(ClusterRecord &cluster, int index, const NodeObservation &
     node.server = decide_node(before, seen, traits_of(cluster, index));
     const bool was_up = before.status == NodeStatus::up;
     const bool is_up = node.server.status == NodeStatus::up;
+    if (was_up && !is_up) {
+        node.lost_monotonic_us = monotonic_now_us();
+    }
     if (was_up != is_up && is_becoming_standby(cluster.shared, index)) {
         node.losses = 0; // the operation has stopped the server
     } else if (was_up && !is_up) {

@@ -25,7 +25,8 @@ struct NodeRecord {
     double configured_weight = 0;
     // The wall-clock time up to which the node was seen to have all of the primary's commits; 0 = not since the start.
     int64_t complete_until_us = 0;
-    int64_t role_set_us = 0; // when an operation set the role; health checks that began earlier are ignored
+    int64_t role_set_us = 0;       // when an operation set the role; health checks that began earlier are ignored
+    int64_t lost_monotonic_us = 0; // when a check last found that the server is no longer up
     // The following times are monotonic. 0 means that the condition does not hold now.
     std::chrono::nanoseconds starting_since{0};
     std::chrono::nanoseconds up_since{0};

@@ -106,7 +106,11 @@ Judgement judge_primary(std::span<const ClusterNode> nodes, const Lineage &linea
     for (int i = 0; lineage.is_lost && lineage.last_primary < 0 && witness < 0 && i < std::ssize(nodes); i++) {
         witness = may_have_replaced(nodes[i], node) ? i : -1;
     }
-    return {.verdict = witness < 0 ? Judgement::valid : Judgement::unproven, .witness = witness};
+    const auto may_show_more = [](const ClusterNode &other) {
+        return other.exists && other.wanted && !other.diverged && other.is_outdated;
+    };
+    const bool awaits_standby = is_newer && accepted.lsn != 0 && std::ranges::any_of(nodes, may_show_more);
+    return {.verdict = witness < 0 && !awaits_standby ? Judgement::valid : Judgement::unproven, .witness = witness};
 }
 
 int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary) {

@@ -48,6 +48,7 @@ struct ClusterNode {
     // The node counts as the last primary: it leads to that server, or another manager has put it in that place.
     bool succeeds = false;
     bool is_past_fork = false; // see failover/history.h
+    bool is_outdated = false;  // a standby whose last check began before the last primary was lost
 };
 
 // What pgbalancer has accepted. Survives restarts.
@@ -70,7 +71,8 @@ struct Judgement {
     int witness = -1; // with `unproven`: the node that shows more; -1 if the server's own history is the reason
 };
 // A node is valid if it is the last primary and has everything, or if it is ahead, and if no other server shows
-// more. The primary in use (`is_current`) needs no such proof again, unless its history changes. A single node is
+// more. So a server that was promoted by hand waits for a check of each standby since the last primary's loss.
+// The primary in use (`is_current`) needs no such proof again, unless its history changes. A single node is
 // always accepted, because there is no other server to compare its data with.
 Judgement judge_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int index, bool is_current);
 

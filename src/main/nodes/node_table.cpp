@@ -399,7 +399,8 @@ void NodeTable::choose_standby_leader(std::span<const ClusterNode> all) {
 bool NodeTable::check() {
     for (int i = 0; i < cluster_.size(); i++) {
         NodeObservation seen;
-        if ((awaits_check(cluster_, i) || cluster_.at(i).unproven_since != 0ns) && cluster_.read_check(i, seen)) {
+        if ((awaits_check(cluster_, i) || cluster_.at(i).unproven_since != 0ns || cluster_.holds_up_proof(i)) &&
+            cluster_.read_check(i, seen)) {
             take_check(i, seen);
         }
     }

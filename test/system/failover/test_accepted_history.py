@@ -640,6 +640,24 @@ def test_a_failover_does_not_adopt_a_standby_that_was_promoted_by_hand_since_its
     await_states([balancer], "down", "quarantined", "")
 
 
+def test_a_standby_that_was_promoted_by_hand_is_compared_with_new_checks_of_the_others(moving, guard):
+    """No check has seen the commit. Only the third server has it, and answers last."""
+    old, late, holder = moving.nodes
+    replicate_synchronously(moving)
+    balancer = guard(health_check_period="10min", sr_check_period="10min", health_check_timeout="1min")
+    checking = holder.scalar("SELECT pid FROM pg_stat_activity WHERE application_name = 'pgbalancer health'")
+    processes.send_signal(checking, signal.SIGSTOP)
+    try:
+        disconnect(late)
+        old.query("SET synchronous_commit = remote_apply; INSERT INTO written VALUES (1)")
+        late.query("SELECT pg_promote()")
+        end(old, signal.SIGKILL)
+        await_states([balancer], "down", "quarantined", "")
+    finally:
+        processes.send_signal(checking, signal.SIGCONT)
+    await_log([balancer], "node 2 shows a later history")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("means", ["sql", "command"])
 def test_a_switchover_goes_back_if_the_primary_crashes_with_a_commit_that_the_standby_lacks(moving, guard, tmp_path, means):

@@ -51,6 +51,14 @@ constexpr Seen kPrimary{};
 constexpr Seen kStandby{.in_recovery = true, .receiving = true};
 constexpr Seen kGone{.outcome = CheckOutcome::failed, .error = "refused"};
 
+// Returns a time after all earlier events, and before all later ones.
+int64_t next_microsecond() {
+    const int64_t next_us = monotonic_now_us() + 1;
+    while (monotonic_now_us() <= next_us) {
+    }
+    return next_us;
+}
+
 struct Fixture {
     Config config;
     SharedState shared =
@@ -83,7 +91,7 @@ struct Fixture {
         seen.lsn = what.lsn;
         seen.promoted_lsn = what.promoted_lsn;
         seen.next_xid = what.next_xid;
-        seen.asked_monotonic_us = monotonic_now_us() + 1;
+        seen.asked_monotonic_us = next_microsecond();
         seen.address.set(what.address);
         seen.last_check_us = wall_now_us() + 1000000; // later than whatever was promoted just now
         seen.last_error.set(what.error);
@@ -1086,7 +1094,20 @@ TEST(a_promotion_by_hand_need_not_have_a_partly_flushed_record) {
         f.sample(c.flushed);
         f.see(0, kGone);
         f.see(1, {.timeline = 2, .lsn = c.fork + 50, .promoted_lsn = c.fork});
+        f.see(2, standby_at(100));
         assert_int_equal(f.table.primary(), c.primary);
+    }
+}
+
+TEST(a_promotion_by_hand_waits_for_a_new_check_of_the_other_standby) {
+    for (const uint64_t replayed : {100, 120}) {
+        WritingFixture f;
+        f.see(0, kGone);
+        f.see(1, {.timeline = 2, .lsn = 150, .promoted_lsn = 100});
+        const bool waits = f.table.primary() < 0 && f.table.cluster().needs_check(2);
+        f.see(2, standby_at(replayed));
+        assert_true(waits);
+        assert_int_equal(f.table.primary(), replayed == 100 ? 1 : -1);
     }
 }
 
