@@ -228,6 +228,17 @@ def test_a_server_keeps_its_directories_and_its_link_to_the_wal(pair, program):
     assert (old.data / "pg_wal").is_symlink()
 
 
+def test_a_former_primary_that_has_nothing_to_rewind_is_not_copied(pair):
+    old, new = pair.nodes
+    files = own_files(old)
+    end(old, signal.SIGINT)
+    new.query("SELECT pg_promote()")
+    new.query("CHECKPOINT")
+    said = run("recover", variables(old, new))
+    assert "no rewind required" in said and "base backup" not in said, said
+    assert_recovered(old, new, files)
+
+
 @pytest.mark.long
 def test_a_server_keeps_its_mounted_directories(pair):
     old, new = pair.nodes
