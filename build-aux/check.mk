@@ -241,10 +241,11 @@ check-world: deps
 areas := $(notdir $(patsubst %/,%,$(sort $(dir $(wildcard test/system/*/test_*.py)))))
 installed_postgres = $$(pg_config --version | grep -oE "[0-9]+" | head -1)
 older_versions := pg13 pg14 pg16 pg17
+newer_versions := pg18 pg19
 # The area machines has only long tests.
 short_areas := $(filter-out machines,$(areas))
-STAGES ?= simulation postgres pg18 $(short_areas:%=pg18-%) $(older_versions) pg19 workers hand-over extensions $(areas:%=long-%) deb image arm64 fuzz \
-    ubsan $(short_areas:%=ubsan-%)
+STAGES ?= simulation postgres $(foreach pg,$(newer_versions),$(pg) $(short_areas:%=$(pg)-%)) $(older_versions) workers hand-over extensions \
+    $(areas:%=long-%) deb image arm64 fuzz ubsan $(short_areas:%=ubsan-%)
 # Tests are skipped if their programs are missing, so no stage runs unless these installations succeed.
 check-long: deps
 	@scripts/install-dependencies all chromium chromium-driver python3-selenium
@@ -257,16 +258,13 @@ list-stages:
 
 stage-simulation stage-postgres:
 	+@$(thoroughly) $(@:stage-%=check-%)
-stage-pg18:
+$(newer_versions:%=stage-%):
 	+@$(thoroughly) GRAMMAR=$(package_grammar) check-unit
-	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version-suites PG=18
-$(short_areas:%=stage-pg18-%):
-	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version PG=18 AREA=$(@:stage-pg18-%=%)
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version-suites PG=$(@:stage-pg%=%)
+$(foreach pg,$(newer_versions),$(short_areas:%=stage-$(pg)-%)):
+	+@$(thoroughly) GRAMMAR=$(package_grammar) check-version PG=$(subst -, AREA=,$(@:stage-pg%=%))
 $(older_versions:%=stage-%):
 	+@$(thoroughly) check-version PG=$(@:stage-pg%=%) AREA="failover routing state"
-stage-pg19:
-	+@$(thoroughly) check-version PG=19 \
-		PYTEST_ARGS='-k "since_postgres or first_recovery or test_conditions or settings_in_operations or schema_change_wait"'
 stage-workers:
 	+@PGBALANCER_TEST_SETTINGS=num_init_children=8 $(thoroughly) check-system AREA="pools state"
 # test_handover.py checks when clients move, which this stage overrides.

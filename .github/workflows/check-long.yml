@@ -1,4 +1,4 @@
-# Each stage of `make check-long` as a job of its own, except that pg18 and ubsan include their areas.
+# Each stage of `make check-long` as a job of its own, except that pg18, pg19 and ubsan include their areas.
 # doc/dev/TESTING.md explains the stages.
 name: check-long
 
@@ -19,7 +19,7 @@ jobs:
       - uses: actions/checkout@v7
       - id: list
         run: |
-          stages=$(make list-stages | jq -Rc 'split(" ") | group_by(match("^pg18|^ubsan|.*").string) | map(join(" "))')
+          stages=$(make list-stages | jq -Rc 'split(" ") | group_by(match("^pg18|^pg19|^ubsan|.*").string) | map(join(" "))')
           echo "stages=$stages" >>"$GITHUB_OUTPUT"
 
   stage:

@@ -1,5 +1,6 @@
 """Backend messages: framed, named and readable, and comparable between two servers."""
 
+import re
 import struct
 from typing import NamedTuple
 
@@ -106,6 +107,8 @@ class Message(NamedTuple):
         if self.kind in b"EN":
             fields = self.fields
             compared = _COMPARED_FIELDS + ("R" if fields.get("R") in _COMPARED_ROUTINES else "")
+            if "W" in fields:  # PostgreSQL 19 names an awaited lock by OIDs
+                fields = fields | {"W": re.sub(r"relation \d+ of database \d+", "a relation", fields["W"])}
             return self.name, {code: fields[code] for code in compared if code in fields}
         if self.kind == b"T":
             return self.name, self.columns

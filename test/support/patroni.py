@@ -40,8 +40,8 @@ _DYNAMIC = {
     "postgresql": {
         "use_pg_rewind": True,
         "use_slots": True,
-        # What pg_rewind asks for.
-        "parameters": SETTINGS | {"full_page_writes": "on", "wal_log_hints": "on"},
+        # The first two are for pg_rewind. Patroni's own number of locks is below PostgreSQL 19's, and would need a restart.
+        "parameters": SETTINGS | {"full_page_writes": "on", "wal_log_hints": "on", "max_locks_per_transaction": "128"},
     },
 }
 

@@ -70,6 +70,8 @@ def pytest_collection_modifyitems(config, items):
         item.add_marker(pytest.mark.timeout((own.args[0] if own else default) * PATIENCE), append=False)
         if (since := item.get_closest_marker("since_postgres")) and postgres_major() < since.args[0]:
             item.add_marker(pytest.mark.skip(reason=f"needs PostgreSQL {since.args[0]}"))
+        if (before := item.get_closest_marker("before_postgres")) and postgres_major() >= before.args[0]:
+            item.add_marker(pytest.mark.skip(reason=f"PostgreSQL {before.args[0]} has dropped what this tests"))
     items.sort(key=lambda item: not item.path.stem.startswith(SLOWEST))
     if DIRECT:
         skip = pytest.mark.skip(reason="about pgbalancer; the target is PostgreSQL itself")

@@ -1,6 +1,6 @@
 // hba.h: the rules of pool_hba, which say which clients may connect from where, and how they authenticate.
 //
-// The format is that of pg_hba.conf in PostgreSQL 13 to 18 (manual, "The pg_hba.conf File"). An unsupported method is
+// The format is that of pg_hba.conf in PostgreSQL 13 to 19 (manual, "The pg_hba.conf File"). An unsupported method is
 // an error with file and line, because silently skipping its rule could let a later rule admit the client.
 //
 // hba_file.h reads the files and splits them into tokens. hba_parser.cpp turns each line into a rule. hba_names.h

@@ -11,7 +11,7 @@ namespace {
 
 constexpr size_t kMaxNamedSettings = 64;
 
-// Settings with the context "user" in PostgreSQL 13 to 18 that applications often change, besides affects_parsing().
+// Settings with the context "user" in PostgreSQL 13 to 19 that applications often change, besides affects_parsing().
 constexpr std::string_view kUserSettings[] = {
     "application_name",
     "client_min_messages",

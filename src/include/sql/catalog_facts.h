@@ -212,7 +212,7 @@ std::array<TableKey, 2> keys_for_use(uint32_t database_hash, std::string_view na
 // primary under another name.
 uint32_t marked_database_hash(std::string_view database);
 
-// Any user may run these two queries, on PostgreSQL 13 to 18, with any search_path, also on a standby. Each is one
+// Any user may run these two queries, on PostgreSQL 13 to 19, with any search_path, also on a standby. Each is one
 // simple Query outside a transaction, and fails with error 55P03 if a catalog is locked.
 
 // A cheap query for one row ('functions', digest, 'login' if the database has a login trigger). The digest changes with

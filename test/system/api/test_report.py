@@ -60,7 +60,7 @@ def test_the_report_has_every_part_but_no_secret_of_the_configuration_or_of_a_co
     version, grammar, commit = re.match(r"pgbalancer (.*)\nSQL grammar: (.*)\nCommit: (.*)", balancer.command("--version").stdout).groups()
     assert re.search(rf"bctl +{version}\+{commit}\nSystem +\w.*\nKernel +Linux", parts["bctl and its machine"])
     assert re.search(rf"pgbalancer +{version}\nSQL grammar +{grammar}\nCommit +{commit}", parts["Running pgbalancer"])
-    assert moving.nodes[0].scalar("SHOW server_version").split()[0] in parts["Servers"]
+    assert "{}.{}".format(*divmod(int(moving.nodes[0].scalar("SHOW server_version_num")), 10000)) in parts["Servers"]
     values = configuration(parts)
     assert (values["client_idle_limit"], values["database_name1"], values["recovery_command"]) == ("700s", "shop", "(left out)")
     assert set(SECRET_SETTINGS) <= set(values) and "failover_command" not in values

@@ -279,7 +279,8 @@ def test_a_list_that_pgbalancer_does_not_maintain_is_reported(moving, guard, set
     primary.query(CREATE_SLOT)
     balancer = guard(**settings)
     await_health(balancer, "degraded", "synchronized_standby_slots names slots that are missing or not in use: gone")
-    await_remark(balancer, "these logical replication slots would be missing: changes")
+    if not settings:  # with use_slots, the standbys begin to copy the slot
+        await_remark(balancer, "these logical replication slots would be missing: changes")
     configure_all([primary], synchronized_standby_slots="idle")
     balancer.reload()
     await_health(balancer, "degraded", "not in use: idle")

@@ -30,7 +30,7 @@ def test_an_open_transaction_is_no_lag(moving, guard):
 
     def position_is_known():
         known = RestClient(balancer.rest_port).get("/api/v1/nodes/0").json["lsn"]
-        return known == moving.primary.scalar("SELECT pg_current_wal_insert_lsn()::text")
+        return moving.primary.scalar("SELECT pg_current_wal_insert_lsn() = %s::pg_lsn", [known])
 
     def no_lag_with_unflushed_wal(rows: int):
         # The server flushes its WAL by itself now and then.

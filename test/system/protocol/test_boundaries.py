@@ -144,6 +144,7 @@ def test_parts_of_datestyle_set_one_by_one(one_server, same):
     assert shown(replies[3]) == b"German, YMD"
 
 
+@pytest.mark.before_postgres(19)
 def test_backslash_in_a_setting_when_strings_do_not_conform(one_server, same):
     replies = same(
         one_server,

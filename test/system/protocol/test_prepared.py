@@ -8,8 +8,12 @@ import pytest
 from support import frontend as fe
 from support.balancer import PgBalancer
 from support.comparison import kinds, on_server, query, say
+from support.paths import postgres_major
 from support.raw_client import connected
 from support.waiting import await_catalog
+
+HAS_OLD_STRINGS = postgres_major() < 19  # standard_conforming_strings can be off
+QUIET = {"options": "-c escape_string_warning=off"} if HAS_OLD_STRINGS else {}
 
 
 @pytest.fixture(scope="module")
@@ -79,23 +83,22 @@ def test_same_text_different_meaning_of_its_literals(one_server, same):
         query("SET TimeZone = 'UTC'", who="a"),
         query("SET TimeZone = 'Asia/Tokyo'", who="b"),
         query("SET DateStyle = 'ISO, DMY'", who="b"),
-        query("SET standard_conforming_strings = off", who="b"),
-        query("SET escape_string_warning = off", who="b"),
+        *[query("SET standard_conforming_strings = off", who="b"), query("SET escape_string_warning = off", who="b")] * HAS_OLD_STRINGS,
         say(fe.parse("s", moment), run("s"), fe.sync(), who="a"),
         say(fe.parse("s", moment), run("s"), fe.sync(), who="b"),
         say(run("s"), fe.sync(), who="a"),
         say(run("s"), fe.sync(), who="b"),
         say(run("s"), fe.sync(), who="a"),
     )
-    first, second = (next(r.values for r in replies[i] if r.kind == b"D") for i in (7, 8))
-    assert first[0] != second[0] and first[1] != second[1] and first[2] != second[2]
+    first, second = (next(r.values for r in replies[i] if r.kind == b"D") for i in (-3, -2))
+    assert first[0] != second[0] and (first[1] != second[1]) == HAS_OLD_STRINGS and first[2] != second[2]
 
 
 LITERALS = {
     "TimeZone = 'Asia/Tokyo'": "timestamptz '2020-07-01 00:00'",
     "DateStyle = 'ISO, DMY'": "date $$01/02/2020$$",
     "IntervalStyle = sql_standard": "interval '-1 2:03:04'",
-    "standard_conforming_strings = off": "'a\\b'",
+    **({"standard_conforming_strings = off": "'a\\b'"} if HAS_OLD_STRINGS else {}),
     "client_encoding = LATIN1": "'é'",
 }
 
@@ -119,7 +122,7 @@ def test_a_literal_keeps_its_meaning_when_the_session_changes_a_setting(one_serv
         forget,
         query("EXECUTE s"),
         query("SHOW " + change.split()[0]),
-        parameters={"a": {"options": "-c escape_string_warning=off"}},
+        parameters={"a": QUIET},
     )
 
 
@@ -154,7 +157,7 @@ def test_literals_keep_their_meaning_while_sessions_change_settings_at_random(on
     chance = random.Random(seed)
     sessions = {who: set() for who in "abc"}
     steps = [step for who in chance.choices("abc", k=100) for step in random_steps_with_literals(chance, who, sessions[who])]
-    same(one_server, *steps, parameters={who: {"options": "-c escape_string_warning=off"} for who in sessions})
+    same(one_server, *steps, parameters=dict.fromkeys(sessions, QUIET))
 
 
 def test_a_statement_that_fails_under_its_former_settings_leaves_none_of_them(one_server, same):

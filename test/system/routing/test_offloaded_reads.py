@@ -137,7 +137,7 @@ def test_a_hidden_write_in_a_read_of_a_busy_table_is_rolled_back(client, oracle)
 
 @pytest.mark.parametrize("shapes, reason", [(1, "write"), (30, "write"), (100, "write"), (1500, "unreadable")])
 def test_a_large_insert_holds_only_its_table(client, shapes, reason):
-    rows = [f"((SELECT '{'x' * 100}' AS c{number % shapes}))" for number in range(3000)]
+    rows = [f"(xmlelement(NAME c{number % shapes}, '{'x' * 100}'))" for number in range(3000)]
     assert read(client, fe.query("INSERT INTO visits VALUES " + ", ".join(rows))) == Read([], "primary", reason)
     assert read(client, fe.query(READ)) == ON_STANDBY
     assert read(client, fe.query("SELECT count(*) FROM visits")).reason == "read your writes: visits"

@@ -171,6 +171,7 @@ def test_a_hint_decides(client, routes):
     assert nodes("/*+ pgbalancer: standby */", "INSERT INTO written VALUES (3)") == PRIMARY
 
 
+@pytest.mark.before_postgres(19)
 def test_reads_return_to_standbys_however_sessions_quote(balancer, routes):
     """After DDL the catalog is read over the connection of a session that reads literals in another way."""
     with connected(balancer, "routing", standard_conforming_strings="off") as client:

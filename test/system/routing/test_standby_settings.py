@@ -8,6 +8,7 @@ import pytest
 from support import frontend as fe
 from support.balancer import PgBalancer
 from support.moving_cluster import ADMIN, await_successor, await_writes, end
+from support.paths import postgres_major
 from support.raw_client import connected
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -32,13 +33,12 @@ OTHER_VALUES = {
     "quote_all_identifiers": "on",
     "search_path": "tenant, public",
     "default_text_search_config": "pg_catalog.german",
-    "standard_conforming_strings": "off",
     "backslash_quote": "off",
     "transform_null_equals": "on",
     "row_security": "off",
     "gin_fuzzy_search_limit": "10",
     "lo_compat_privileges": "on",
-}
+} | ({"standard_conforming_strings": "off"} if postgres_major() < 19 else {})
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ names the table, and a table at rest is still read from the standby.
 import contextlib
 import dataclasses
 import functools
+import math
 import re
 
 import pytest
@@ -44,6 +45,7 @@ class Case:
     database: str = "plain"
     writer: dict = dataclasses.field(default_factory=dict)  # startup parameters
     since: int = 13  # PostgreSQL's major version
+    before: int | None = None
     long: bool = False
 
     def expand(self, text):
@@ -419,7 +421,7 @@ FUNCTIONS = [
          READER + "CREATE DOMAIN @d int CHECK (VALUE = @r())", since=16),
     Case("domain in a body writes", do("PERFORM 1::@d"), held_by=UNTOLD, setup=WRITER + "CREATE DOMAIN @d int CHECK (@w() > 0)"),
     Case("backslashes in a block", do(f"PERFORM E'\\''; PERFORM 'x\\''; {WRITE_A}; PERFORM 'y\\''"), held_by=UNTOLD,
-         writer={"standard_conforming_strings": "off"}),
+         writer={"standard_conforming_strings": "off"}, before=19),
     Case("function writes a view", "SELECT @w()", setup=view("@v", "TABLE @a") + plpgsql("@w", "DELETE FROM @v")),
     Case("function truncates with cascade", "SELECT @w()", held_by=UNTOLD,
          setup=references("@a", "@b", "") + plpgsql("@w", "TRUNCATE @b CASCADE")),
@@ -785,7 +787,7 @@ def stage(request, pair, session_directory):
     selected = [item.callspec.params["case"] for item in request.session.items if item.originalname == "test_a_change_is_read"]
     balancer = PgBalancer(session_directory, pair, **SETTINGS)
     with contextlib.closing(Sessions(balancer)) as sessions:
-        stage = Stage(pair, sessions, [case for case in selected if case.since <= postgres_major()])
+        stage = Stage(pair, sessions, [case for case in selected if case.since <= postgres_major() < (case.before or math.inf)])
         with stage.stack:
             yield stage
     balancer.stop()
@@ -805,7 +807,8 @@ def fresh_read(session, messages, expected):
 
 
 def marks_of(case):
-    return [pytest.mark.since_postgres(case.since)] * (case.since > 13) + [pytest.mark.long] * case.long
+    versions = [pytest.mark.since_postgres(case.since)] * (case.since > 13) + [pytest.mark.before_postgres(case.before)] * bool(case.before)
+    return versions + [pytest.mark.long] * case.long
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=re.sub(r"\W+", "_", case.name), marks=marks_of(case)) for case in CASES])

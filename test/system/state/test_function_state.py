@@ -235,7 +235,7 @@ def test_a_stopped_server_process_does_not_hide_a_new_function(make_balancer, cl
 def test_the_callers_settings_do_not_mislead_the_catalog_query(one_server, cluster, dbname):
     decoy = "CREATE SCHEMA decoy; CREATE VIEW decoy.pg_proc AS SELECT 1 AS decoy;"
     cluster.primary.query(TENANTS + decoy, dbname=dbname, user="app")
-    options = "-c search_path=decoy,public,pg_catalog -c standard_conforming_strings=off"
+    options = "-c search_path=decoy,public,pg_catalog" + " -c standard_conforming_strings=off" * (postgres_major() < 19)
     with one_server.connect(dbname=dbname, options=options) as caller, one_server.connect(dbname=dbname) as other:
         caller.execute(ENTER)
         caller.execute("CREATE VIEW entrance AS SELECT set_config('app.door', 'a', false)")

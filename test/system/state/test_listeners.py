@@ -16,6 +16,7 @@ from support.comparison import kinds
 from support.credentials import make_certificate
 from support.listeners import leased_connections, notifications, shared_pids
 from support.moving_cluster import await_outcome
+from support.paths import postgres_major
 from support.postgres import PostgresCluster
 from support.raw_client import RawClient, cancel
 from support.rest_client import RestClient
@@ -98,7 +99,9 @@ def test_the_last_listener_gets_the_shared_connection(make_balancer, raw, listen
     await_pins(balancer, SHARED, "temporary object")
     last.send(fe.query("SELECT pg_listening_channels(), current_setting('application_name'), currval('numbers')"))
     other.close()
-    assert [row.values for row in last.receive_ready() if row.kind == b"D"] == [[b"z", b"last", b"1"], [b"news", b"last", b"1"]]
+    rows = [row.values for row in last.receive_ready() if row.kind == b"D"]
+    in_order = rows if postgres_major() < 19 else sorted(rows, reverse=True)  # 19 keeps the channels in a hash table
+    assert in_order == [[b"z", b"last", b"1"], [b"news", b"last", b"1"]]
 
 
 def test_a_full_pool_is_explained_and_costs_no_notification(make_balancer, listen, notify):

@@ -193,7 +193,7 @@ REPORTED = ["application_name", "DateStyle", "TimeZone", "IntervalStyle", "clien
         ("TimeZone", "'Asia/Tokyo'"),
         ("IntervalStyle", "iso_8601"),
         ("client_encoding", "LATIN1"),
-        ("standard_conforming_strings", "off"),
+        pytest.param("standard_conforming_strings", "off", marks=pytest.mark.before_postgres(19)),
         ("statement_timeout", "54321"),
         ("extra_float_digits", "-3"),
         ("search_path", "'a schema', \"B\", pg_catalog"),
