@@ -22,7 +22,7 @@ from support.peers import Peers
 from support.postgres import USERS
 from support.rest_client import RestClient
 from support.synchronous_mode import await_holders, listed
-from support.upgrades import RELEASES, WITH_WATCHDOG, earlier
+from support.upgrades import RELEASES, WITH_WATCHDOG, earlier, install, runs_installed_program, upgrade
 from support.waiting import await_condition
 from support.without_x25519 import without_x25519
 from support.writers import SCHEMA, Writers
@@ -176,6 +176,28 @@ def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_direc
         assert [ctl(balancer, "schedules") for balancer in peers.balancers] == [schedules] * 3
     finally:
         peers.stop()
+
+
+def test_three_of_the_last_release_keep_their_sessions_in_an_online_upgrade(session_directory, pair, stack):
+    program = install(session_directory.make("bin") / "pgbalancer", earlier(RELEASES[-1]))
+    peers = Peers(session_directory, pair, program=program)
+    stack.callback(peers.stop)
+    peers.start()
+    ctl(peers.balancers[0], "weight", "1", "0.25")
+    ctl(peers.balancers[0], "set", "client_idle_limit=3600")
+    agreed = known(peers.balancers[0])
+    clients = [stack.enter_context(balancer.connect(dbname="postgres")) for balancer in peers.balancers]
+    for client in clients:
+        client.execute("CREATE TEMP TABLE scratch (n int)")
+    install(program)
+    for count, balancer in enumerate(peers.balancers, 1):
+        upgrade(balancer)
+        assert runs_installed_program(balancer)
+        peers.await_votes()
+        await_all_know(peers, agreed)
+        for client in clients:
+            client.execute("INSERT INTO scratch VALUES (1)")
+            assert client.execute("SELECT count(*) FROM scratch").fetchone() == (count,)
 
 
 def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(session_directory, pair):
