@@ -399,6 +399,13 @@ def be_refused(incident, times, dbname="shop", user="app", **parameters):
                 assert client.receive().kind == b"E"
 
 
+def be_refused_by_server(incident, times, **parameters):
+    """Clients that come in quick succession can share one login at the server."""
+    server = incident.cluster.primary
+    before = server.log_text().count("FATAL")
+    await_condition(lambda: be_refused(incident, 1, **parameters) or server.log_text().count("FATAL") >= before + times)
+
+
 def start_shop(incident, *rules, **settings):
     incident.own_cluster(PostgresCluster(incident.session))
     server = incident.cluster.primary
@@ -431,7 +438,7 @@ def test_refused_logins_are_named_until_one_succeeds(incident, fault, mend, word
     assert incident.bctl("reconnect").code == 0
     await_condition(lambda: server.scalar("SELECT count(*) FROM pg_stat_activity WHERE datname = 'shop'") == 0)
     server.query(fault)
-    be_refused(incident, 3)
+    be_refused_by_server(incident, 3)
     cause = incident.await_cause("refused_logins", words)
     assert "of shop/app at node 0" in cause["sentence"] and advice in cause["advice"]
     assert_reported(incident, "problem", words)
@@ -448,8 +455,9 @@ def test_a_rejected_application_is_named_but_no_typing_error_or_single_refusal(i
     start_shop(incident, *rules, client_auth_method="password", secrets=["app:TEXT" + USERS["app"], "ap:TEXTap"])
     be_refused(incident, 3, password="mistyped", dbname="postgres")
     be_refused(incident, 3, password="ap", dbname="postgres", user="ap")
-    for dbname, times in ("shpo", 3), ("sohp", 3), ("template0", 3), ("template1", 1), ("shop", 3):
+    for dbname, times in ("shpo", 3), ("sohp", 3), ("template0", 3), ("template1", 1):
         be_refused(incident, times, dbname, password=USERS["app"])
+    be_refused_by_server(incident, 3, password=USERS["app"])
     assert incident.await_cause("refused_logins", "pg_hba.conf rejects connection")["database"] == "shop"
 
 
