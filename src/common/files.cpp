@@ -17,7 +17,8 @@ namespace {
 
 enum class Durability { synced, scratch };
 
-// Like PostgreSQL, accepts a directory that this account cannot open, or whose file system cannot sync directories.
+// Syncs a file or directory. As in PostgreSQL, it is no error if this account cannot open the path, or if the file
+// system cannot sync it.
 bool sync_path(const char *path) {
     const UniqueFd fd(open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK));
     return (fd && fsync(fd.get()) == 0) || errno == EACCES || errno == EINVAL;

@@ -1166,7 +1166,9 @@ constexpr Parameter kTable[] = {
      "any port, and read private keys that root owns. All other files must be accessible to pgbalancer_user."},
     with_default("/var/lib/pgbalancer",
     {"work_dir", files_and_log, TextType{&Config::work_dir, TextKind::path}, kGuardedRestart,
-     "Directory for the state that must survive a restart."}),
+     "Directory for the state that must survive a restart.",
+     "Empty means that nothing is stored, which suits a single pgbalancer that never promotes a standby. 'pgbalancer ctl' and "
+     "'pgbalancer upgrade' then do not work."}),
     {"log_destination", files_and_log, choice<&Config::log_destination>(kLogDestinations), kGuardedReload,
      "Where log messages go.",
      "When pgbalancer runs in the background, standard error goes to pgbalancer.log in work_dir. With 'pgbalancer -n', messages always "

@@ -324,13 +324,19 @@ Status check_logins(const Config &config) {
                                                                                        : Ok{};
 }
 
+Error with_work_dir_hint(const Error &error, const Config &config) {
+    return config.use_watchdog
+               ? error
+               : Error{error.message + ". If this pgbalancer never promotes a standby, you can set work_dir = ''"};
+}
+
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
     if (!config.work_dir.empty() && mkdir(config.work_dir.c_str(), 0750) == 0) {
         (void)sync_entry(config.work_dir); // the first write reports a failing disk
     } else if (!config.work_dir.empty() && errno != EEXIST) {
-        return system_error("could not create work_dir", config.work_dir);
+        return with_work_dir_hint(system_error("could not create work_dir", config.work_dir), config);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
         return system_error("could not open the log file", log.file);
@@ -418,7 +424,9 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     }
     auto control_socket = ControlSocket::open(config.work_dir, kept);
     if (!control_socket) {
-        return refuse_to_start(control_socket.error().message);
+        const bool is_in_use = static_cast<bool>(connect_control_socket(config.work_dir));
+        return refuse_to_start(
+            (is_in_use ? control_socket.error() : with_work_dir_hint(control_socket.error(), config)).message);
     }
     auto rest_listeners = Listeners::open_rest_api(config, retry_time, &kept);
     if (!rest_listeners) {

@@ -29,12 +29,8 @@ void Supervisor::on_nodes_changed() {
 
 // Retries the writes to work_dir that have failed.
 void Supervisor::check_storage() {
-    const bool was_lost = nodes_.lineage().is_lost;
     files_.tick();
     state_.tick();
-    if (was_lost != nodes_.lineage().is_lost) {
-        on_nodes_changed();
-    }
     if (status_outdated_) {
         update_status();
     }

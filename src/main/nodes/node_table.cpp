@@ -149,11 +149,6 @@ SavedNodes NodeTable::saved_nodes() const {
     return result;
 }
 
-void NodeTable::give_up_lost_state() {
-    cluster_.lineage.is_lost = false;
-    update_status();
-}
-
 void NodeTable::note_slots(bool has_slots) {
     if (std::exchange(has_slots_, has_slots) != has_slots) {
         cluster_.save(Urgency::soon);

@@ -124,8 +124,6 @@ class NodeTable {
     AcceptedHistory latest_history() const { return history_.latest_history(); }
     // Returns how urgently a change must be saved. The caller takes over that duty.
     Urgency take_urgency() { return std::exchange(cluster_.urgency, Urgency::none); }
-    // Ends Lineage::is_lost, because an operator has decided to go on without that state.
-    void give_up_lost_state();
     SynchronousRecorder &synchronous() { return synchronous_; }
     // True from the time when use_slots is on until its slots are removed. Other node slots may be another
     // pgbalancer's.

@@ -33,7 +33,6 @@ NextCheck AutomaticOperations::check() {
         return check_as_follower();
     }
     if (nodes_.lineage().is_lost) {
-        (void)failover_due(); // so that a failover need not wait once the operator has removed the file
         return std::nullopt;
     }
     if (leads_since_ == 0ns) {

@@ -1,5 +1,5 @@
-// automatic_operations.h: starts the operations that nobody has requested. A failover comes first, when
-// failover/failover_policy.h finds one due. Otherwise StandbyRepairs gets its turn. Supervisor only.
+// automatic_operations.h: starts the operations that need no request. It starts a failover if
+// failover/failover_policy.h finds one due. Otherwise StandbyRepairs may start a repair. Supervisor only.
 #pragma once
 
 #include "config/config.h"

@@ -70,8 +70,7 @@ class OperationRun final : private ChildLink::Owner {
     // -- One function for each RunEvent. Each does nothing if its event means nothing now.
     void propose(OperationOptions options);
     bool withdraw() { return apply(RunEvent::withdraw); }
-    // Forks the process, whose context gets its channel and its runner of commands from `make`. An error withdraws the
-    // proposal.
+    // Forks the operation's process. The child calls `make` to build its context. An error withdraws the proposal.
     Status start(const std::function<OperationContext(UniqueFd control, CommandRunner &commands)> &make);
     void close() { apply(RunEvent::close); }
     void disown() { apply(RunEvent::disown); }

@@ -46,16 +46,10 @@ Result<SavedState> state_in(const Result<std::optional<std::string>> &file) {
 }
 
 std::string advice_for(const std::string &path, const Error &why) {
-    return fmt::format("could not read the saved state \"{}\": {}. Put a sound copy in its place and restart "
-                       "pgbalancer, or start every server and then move the file away. Until then, nothing is saved, "
+    return fmt::format("could not read the saved state \"{}\": {}. Put a sound copy in its place, or start every "
+                       "server and move the file away. Then restart pgbalancer. Until then, nothing is saved, "
                        "no failover or other operation starts, and writes wait unless every server has answered",
                        path, why.message);
-}
-
-void publish_unreadable(SharedState &shared, std::string_view why) {
-    FixedText<96> text;
-    text.set(why);
-    shared.supervision().unreadable_state.write(text);
 }
 
 } // namespace
@@ -73,7 +67,9 @@ SavedNodes restore_state(const StoredFiles &files, SharedState &shared, const Co
     Result<SavedState> state = config.work_dir.empty() ? SavedState{} : state_in(files.read(path));
     if (!state) {
         log_at(LogLevel::error, "{}", advice_for(path, state.error()));
-        publish_unreadable(shared, state.error().message);
+        FixedText<96> why;
+        why.set(state.error().message);
+        shared.supervision().unreadable_state.write(why);
         return {.nodes = {}, .is_lost = true};
     }
     shared.note_maintenance(state->maintenance_since_us);
@@ -153,14 +149,7 @@ void StateFile::after_turn() {
 }
 
 void StateFile::tick() {
-    if (!shared_.state_file_problem().empty()) {
-        if (const auto file = files_.read(state_file_path(work_dir_)); file && !*file) {
-            log_at(LogLevel::warning, "the unreadable state file has been removed; continuing without its state");
-            publish_unreadable(shared_, "");
-            nodes_.give_up_lost_state();
-            save();
-        }
-    } else if (!work_dir_.empty() && shared_.storage_error().empty() && !files_.has_room(work_dir_, saved_.size())) {
+    if (!work_dir_.empty() && shared_.storage_error().empty() && !files_.has_room(work_dir_, saved_.size())) {
         saved_.clear(); // only a write gives the reason
         save();
     }

@@ -2,7 +2,7 @@
 // format. Supervisor only, except for state_file_advice().
 //
 // A file that cannot be read may name another primary than the servers that answer now. So it is never overwritten, and
-// the node table is told that its state is lost (Lineage::is_lost). Both last until an operator removes the file.
+// the node table is told that its state is lost (Lineage::is_lost). Both last until the next start.
 #pragma once
 
 #include "common/event_loop.h"
@@ -38,8 +38,7 @@ class StateFile {
     void save_soon();
     // Saves what has changed in this turn of the event loop, as urgently as the change needs.
     void after_turn();
-    // Notices a work_dir that has become full or read-only, and the removal of an unreadable file. Call it once a
-    // second.
+    // Notices a work_dir that has become full or read-only. Call it once a second.
     void tick();
 
   private:

@@ -162,13 +162,20 @@ def test_an_unreadable_state_file_is_kept_and_the_former_primary_takes_no_writes
         assert not writes(balancer) and old.scalar(ROWS) == 0
         balancer.stop()
         assert state.read_text() == text
+    # The file is moved away before its copy has arrived.
+    restart([balancer], lambda: None)
+    await_states([balancer], "quarantined", "down", "down")
+    state.unlink()
+    for _ in range(8):  # each attempt waits for NO_WAIT, so the supervisor has several ticks
+        assert not writes(balancer)
+    assert not state.exists()
     restart([balancer], lambda: state.write_text(whole))
     new.start()
     await_writes(balancer)
     assert (old.scalar(ROWS), new.scalar(ROWS)) == (0, 2)
 
 
-def test_nothing_is_promoted_until_an_unreadable_state_file_is_removed(moving, guard):
+def test_nothing_is_promoted_while_the_state_file_is_unreadable(moving, guard):
     """Maintenance mode was on, which only the file says."""
     balancer = guard()
     ctl(balancer, "maintenance", "on")
@@ -181,10 +188,20 @@ def test_nothing_is_promoted_until_an_unreadable_state_file_is_removed(moving, g
     assert "pgbalancer.state" in forecast(balancer)["obstacle"]
     assert "pgbalancer.state" in balancer.command("ctl", "promote", "1").stderr
     assert "failover begins" not in balancer.log_text() and role_of(moving.nodes[1]) != "primary"
-    state.unlink()
+    restart([balancer], state.unlink)
+    await_states([balancer], "down", "up", "up")
+    ctl(balancer, "promote", "1")
     await_writes(balancer)
     assert await_outcome(balancer, "failover").startswith("succeeded") and len(outcomes(balancer, "failover")) == 1
-    assert '"weight": 2' in state.read_text() and balancer.command("check").returncode == 0
+    assert state.exists() and balancer.command("check").returncode == 0
+
+
+def test_a_pgbalancer_without_a_writable_work_dir_is_told_how_to_serve(make_balancer):
+    for unusable in "/proc", "/proc/missing":
+        balancer = make_balancer(work_dir=unusable, start=False)
+        with pytest.raises(RuntimeError, match="set work_dir = ''"):
+            balancer.start()
+    assert make_balancer(work_dir="").query("SELECT 1", dbname="postgres") == [(1,)]
 
 
 def test_members_with_unreadable_records_keep_their_logs_until_a_leader_has_the_state(session_directory, pair, stack):
