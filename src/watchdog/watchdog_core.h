@@ -95,6 +95,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
   private:
     // Consensus
     void on_command(uint64_t index, std::string_view command) override;
+    std::string summary() const override { return proposal_queue_.state().summary(); }
     void on_change() override { has_events_ = true; }
     void on_failure(const Error &why) override;
 

@@ -37,6 +37,9 @@ class Consensus {
         // Delivers the next committed command, in log order. After a start, earlier commands are delivered again. On
         // the leader, the proposal's `Done` is called next, before the next command.
         virtual void on_command(uint64_t index, std::string_view command) = 0;
+        // Returns one command that gives any observer the result of all commands delivered so far. The engine may keep
+        // and deliver it in their place, with the index of the last one.
+        virtual std::string summary() const = 0;
         // Role, term, leader or members have changed.
         virtual void on_change() = 0;
         // The disk or the engine has failed permanently. The process should exit and be restarted.
@@ -80,7 +83,7 @@ class Consensus {
     // -- Requests for the leader. Other members refuse them.
     virtual void propose(std::string_view command, Done done) = 0;
     // If the outcome is `committed`, this member was the leader at the time of the call and has all earlier commands;
-    // it may have lost leadership since. Call once per term: each call adds an entry to the log, which only grows.
+    // it may have lost leadership since. Call once per term: each call adds an entry to the log.
     virtual void confirm(Done done) = 0;
     // Committed when the new member has the whole log and votes. A second, concurrent change of members is refused.
     virtual void add(const Member &member, Done done) = 0;

@@ -3,7 +3,9 @@
 #include "common/clock.h"
 #include "common/event_loop.h"
 #include "common/log.h"
+#include "common/passwords.h"
 #include "common/result.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <fcntl.h>
@@ -23,6 +25,11 @@ namespace {
 constexpr uintmax_t kFreeBytesToStart = 32 << 20;
 // After a start, each entry of the log is one call. Heartbeats are sent only between turns.
 constexpr size_t kMaxCallsPerTurn = 100;
+
+constexpr std::string_view kSnapshotLine = "pgbalancer snapshot 1\n";
+
+// C-Raft has no checksum for a snapshot's data.
+std::string snapshot_head(std::string_view text) { return std::string(kSnapshotLine).append(sha256(text).view()); }
 
 // Pads a command to a multiple of 8 bytes, because C-Raft loses other entries. The last byte is the padding's length.
 raft_buffer padded(std::string_view command) {
@@ -44,44 +51,6 @@ std::string_view without_padding(const raft_buffer &entry) {
 
 // Replaces C-Raft's clock, which stands still during a turn of the event loop and would start elections too early.
 raft_time milliseconds_now(raft_io *) { return static_cast<raft_time>(monotonic_now_us() / 1000); }
-
-// The disk counts as failed if no write finishes for this many heartbeat intervals. The limit is high because a
-// checkpoint of a server on the same machine may keep the disk busy for seconds.
-constexpr unsigned kMaxTicksForWrite = 300;
-
-const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
-
-unsigned count_before_change(const raft_append_entries &message) {
-    unsigned count = std::min(message.n_entries, 1U);
-    while (count < message.n_entries && message.entries[count].type != RAFT_CHANGE) {
-        count++;
-    }
-    return count;
-}
-
-// With `may`, C-Raft treats this member as a voter while this object exists, even if its own log says otherwise.
-class MayVote {
-  public:
-    MayVote(struct raft &engine, bool may) {
-        const std::span members(engine.configuration.servers, engine.configuration.n);
-        const auto own = std::ranges::find(members, engine.id, &raft_server::id);
-        if (may && own != members.end()) {
-            role_ = &own->role;
-            former_ = std::exchange(own->role, RAFT_VOTER);
-        }
-    }
-    MayVote(const MayVote &) = delete;
-    MayVote &operator=(const MayVote &) = delete;
-    ~MayVote() {
-        if (role_ != nullptr) {
-            *role_ = former_;
-        }
-    }
-
-  private:
-    int *role_ = nullptr;
-    int former_ = 0;
-};
 
 } // namespace
 
@@ -153,16 +122,23 @@ Status RaftEngine::open(const Options &options) {
         static_cast<RaftEngine *>(fsm->data)->apply(*entry);
         return 0;
     };
+    fsm_.snapshot = [](raft_fsm *fsm, raft_buffer **data, unsigned *count) noexcept {
+        return static_cast<RaftEngine *>(fsm->data)->take_snapshot(data, count);
+    };
+    fsm_.restore = [](raft_fsm *fsm, raft_buffer *data) noexcept {
+        return static_cast<RaftEngine *>(fsm->data)->restore_snapshot(*data);
+    };
     if (Status made = check(raft_init(&raft_, &io_, &fsm_, options.id, options.address.c_str())); !made) {
         raft_uv_close(&io_);
         return made;
     }
-    guard_.install(raft_);
     raft_.tracer = &log_;
+    // C-Raft's own seed comes from two clocks, and is often the same on two members. Their votes then split for ever.
+    raft_seed(&raft_, static_cast<unsigned>(random_u64()));
     raft_set_election_timeout(&raft_, static_cast<unsigned>(options.election_timeout.count()));
     raft_set_heartbeat_timeout(&raft_, static_cast<unsigned>(options.heartbeat.count()));
     raft_set_pre_vote(&raft_, true);
-    raft_set_snapshot_threshold(&raft_, std::numeric_limits<unsigned>::max());
+    guard_.install(raft_, can_hold_snapshots() ? options.kept_entries : std::numeric_limits<unsigned>::max());
     // A member notices by itself that its disk is full.
     raft_set_capacity_threshold(&raft_, 0);
 
@@ -181,7 +157,7 @@ Status RaftEngine::bootstrap() {
 }
 
 Status RaftEngine::continue_alone() {
-    if (count_entries() == 0) {
+    if (!has_log()) {
         return error("the Raft log is empty");
     }
     continues_alone_ = true;
@@ -189,8 +165,8 @@ Status RaftEngine::continue_alone() {
     return Ok{};
 }
 
-// Returns 0 if the log is empty or unreadable. start() reports an unreadable log.
-size_t RaftEngine::count_entries() {
+// Returns false if the log is empty or unreadable. start() reports an unreadable log.
+bool RaftEngine::has_log() {
     raft_term term = 0;
     raft_id vote = 0;
     raft_snapshot *snapshot = nullptr;
@@ -198,7 +174,7 @@ size_t RaftEngine::count_entries() {
     raft_entry *entries = nullptr;
     size_t count = 0;
     if (io_.load(&io_, &term, &vote, &snapshot, &first, &entries, &count) != 0) {
-        return 0;
+        return false;
     }
     const void *batch = nullptr; // several entries share one allocation
     for (size_t i = 0; i < count; i++) {
@@ -208,7 +184,14 @@ size_t RaftEngine::count_entries() {
         }
     }
     raft_free(entries);
-    return count;
+    if (snapshot == nullptr) {
+        return count != 0;
+    }
+    raft_configuration_close(&snapshot->configuration);
+    raft_free(snapshot->bufs->base);
+    raft_free(snapshot->bufs);
+    raft_free(snapshot);
+    return true;
 }
 
 Status RaftEngine::start() {
@@ -220,8 +203,9 @@ Status RaftEngine::start() {
     }
     const BlockingCall reading_the_log;
     if (Status started = check(raft_start(&raft_)); !started) {
-        return started;
+        return guard_.failure().empty() ? started : error(guard_.failure());
     }
+    last_command_at_start_ = std::max<uint64_t>(last_command_, guard_.last_loaded_command());
     uv_prepare_start(turn_.get(),
                      [](uv_prepare_t *turn) noexcept { static_cast<RaftEngine *>(turn->data)->on_turn(); });
     if (continues_alone_) {
@@ -368,7 +352,7 @@ void RaftEngine::apply(const raft_buffer &entry) {
         return;
     }
     const uint64_t index = raft_last_applied(&raft_) + 1;
-    later([this, index, command = std::string(without_padding(entry))] { observer_.on_command(index, command); });
+    deliver(index, without_padding(entry));
     if (raft_.state != RAFT_LEADER) {
         return;
     }
@@ -379,6 +363,11 @@ void RaftEngine::apply(const raft_buffer &entry) {
     if (own != proposals_.end()) {
         answer(std::exchange(own->done, nullptr), Outcome::committed);
     }
+}
+
+void RaftEngine::deliver(uint64_t index, std::string_view command) {
+    last_command_ = index;
+    later([this, index, command = std::string(command)] { observer_.on_command(index, command); });
 }
 
 void RaftEngine::confirm(Done done) {
@@ -395,6 +384,52 @@ void RaftEngine::confirm(Done done) {
     if (raft_barrier(&raft_, &barrier->request, on_end) != 0) {
         on_end(&barrier->request, RAFT_IOERR);
     }
+}
+
+// ---- Snapshots ----
+
+bool RaftEngine::can_hold_snapshots() const {
+    if (UniqueFd(::open(directory_.c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600)) || errno != EOPNOTSUPP) {
+        return true;
+    }
+    log_at(LogLevel::warning,
+           "the file system of \"{}\" lacks O_TMPFILE, so the log of decisions is never shortened. This pgbalancer "
+           "cannot join members that have shortened theirs",
+           directory_);
+    return false;
+}
+
+// C-Raft asks again after each event. While calls wait, the observer lacks some commands.
+int RaftEngine::take_snapshot(raft_buffer **data, unsigned *count) {
+    if (!calls_.empty() || !guard_.may_take_snapshot(raft_)) {
+        return RAFT_BUSY;
+    }
+    *data = static_cast<raft_buffer *>(raft_malloc(sizeof(raft_buffer)));
+    if (*data == nullptr) {
+        return RAFT_NOMEM;
+    }
+    const std::string text = fmt::format("{}\n{}", last_command_, observer_.summary());
+    **data = padded(snapshot_head(text) + text);
+    *count = 1;
+    return 0;
+}
+
+// C-Raft frees the data only after an error, and aborts if the leader's snapshot gives one.
+int RaftEngine::restore_snapshot(raft_buffer &data) {
+    const std::string_view whole = without_padding(data);
+    const std::string_view text = whole.substr(std::min(whole.size(), kSnapshotLine.size() + Key::kSize));
+    const size_t end = text.find('\n');
+    const auto index =
+        whole.starts_with(snapshot_head(text)) ? parse_number<uint64_t>(text.substr(0, end)) : std::nullopt;
+    if (!index) {
+        guard_.fail("the snapshot of the Raft log is damaged, or from a newer version");
+        return RAFT_MALFORMED;
+    }
+    if (!stopping_) {
+        deliver(*index, text.substr(end + 1));
+    }
+    raft_free(data.base);
+    return 0;
 }
 
 // ---- Members ----
@@ -518,207 +553,5 @@ void RaftEngine::on_transferred() {
     // The transfer request may still be in transit. Appending another entry makes that request ineffective.
     confirm([done = std::move(done)](Outcome) { done(Outcome::refused); });
 }
-
-// ---- Workarounds for C-Raft's faults ----
-
-struct RaftIoGuard::Write {
-    raft_io_append request;
-    RaftIoGuard *guard;
-    raft_io_append *original;
-    raft_io_append_cb done;
-};
-
-RaftIoGuard &RaftIoGuard::of(const raft_io *io) { return *static_cast<RaftIoGuard *>(engine_of(io)->data); }
-
-void RaftIoGuard::install(struct raft &raft) {
-    raft.data = this;
-    raft_io &io = *raft.io;
-    plain_ = io;
-    io.load = load;
-    io.start = start;
-    io.send = send;
-    io.append = append;
-    io.set_term = set_term;
-    io.set_vote = set_vote;
-    io.truncate = truncate;
-}
-
-bool RaftIoGuard::abstains(const raft_io *io) const { return plain_.time(const_cast<raft_io *>(io)) < abstains_until_; }
-
-int RaftIoGuard::check(const raft_io *io, int status) {
-    if (status != 0) {
-        fail(*io->errmsg != '\0' ? io->errmsg : raft_strerror(status));
-    }
-    return status;
-}
-
-int RaftIoGuard::load(raft_io *io, raft_term *term, raft_id *vote, raft_snapshot **snapshot, raft_index *first,
-                      raft_entry **entries, size_t *count) {
-    RaftIoGuard &guard = of(io);
-    const int status = guard.plain_.load(io, term, vote, snapshot, first, entries, count);
-    const std::span loaded = status == 0 ? std::span(*entries, *count) : std::span<raft_entry>();
-    for (size_t i = 0; i < loaded.size(); i++) {
-        guard.last_command_ = loaded[i].type == RAFT_COMMAND ? *first + i : guard.last_command_;
-        guard.loaded_.last_log_index = *first + i;
-        guard.loaded_.last_log_term = loaded[i].term;
-    }
-    const auto latest = std::ranges::find(loaded.rbegin(), loaded.rend(), RAFT_CHANGE, &raft_entry::type);
-    if (latest == loaded.rend()) {
-        return status;
-    }
-    raft_configuration members{};
-    if (const int decoded = raft_configuration_decode(&latest->buf, &members); decoded != 0) {
-        return decoded;
-    }
-    bool alone = true;
-    for (raft_server &server : std::span(members.servers, members.n)) {
-        const bool own = server.id == engine_of(io)->id;
-        server.role = !guard.continues_alone_ ? server.role : own ? RAFT_VOTER : RAFT_SPARE;
-        alone = alone && own == (server.role == RAFT_VOTER);
-    }
-    raft_buffer written{};
-    if (guard.continues_alone_ && raft_configuration_encode(&members, &written) == 0) {
-        std::copy_n(static_cast<const char *>(written.base), latest->buf.len, static_cast<char *>(latest->buf.base));
-        raft_free(written.base);
-    }
-    raft_configuration_close(&members);
-    if (!alone) {
-        return 0;
-    }
-    *vote = 0;
-    return set_term(io, ++*term);
-}
-
-// ---- Ticks and incoming messages ----
-
-int RaftIoGuard::start(raft_io *io, unsigned interval, raft_io_tick_cb tick, raft_io_recv_cb receive) {
-    RaftIoGuard &guard = of(io);
-    guard.tick_ = tick;
-    guard.receive_ = receive;
-    return guard.plain_.start(io, interval, on_tick, on_message);
-}
-
-void RaftIoGuard::on_tick(raft_io *io) {
-    RaftIoGuard &guard = of(io);
-    if (guard.writes_ > 0 && ++guard.ticks_waited_ > kMaxTicksForWrite) {
-        guard.fail("the disk is full, or a write does not finish");
-    }
-    // On a member that is not the leader, a tick can only start an election, so skip it while abstaining.
-    if (engine_of(io)->state == RAFT_LEADER || !guard.abstains(io)) {
-        guard.tick_(io);
-    }
-    guard.ask_for_votes_again(io);
-}
-
-void RaftIoGuard::ask_for_votes_again(raft_io *io) {
-    const struct raft *engine = engine_of(io);
-    if (engine->state != RAFT_CANDIDATE || !is_transfer_term(engine->current_term) || request_.term != transfer_term_) {
-        return;
-    }
-    for (const raft_server &server : std::span(engine->configuration.servers, engine->configuration.n)) {
-        if (server.id == engine->id || server.role != RAFT_VOTER) {
-            continue;
-        }
-        const raft_message message{.type = RAFT_REQUEST_VOTE,
-                                   .server_id = server.id,
-                                   .server_address = server.address,
-                                   .request_vote = request_};
-        auto *request = new raft_io_send{};
-        if (send(io, request, &message, [](raft_io_send *sent, int) noexcept { delete sent; }) != 0) {
-            delete request;
-        }
-    }
-}
-
-// C-Raft takes the order only from the member that it believes to be the leader.
-void RaftIoGuard::succeed_itself(struct raft &raft, raft_term term) {
-    if (raft.state != RAFT_FOLLOWER || raft.follower_state.current_leader.id != 0 || raft.current_term != term) {
-        return;
-    }
-    raft_message order{
-        .type = RAFT_TIMEOUT_NOW, .server_id = raft.id, .server_address = raft.address, .timeout_now = loaded_};
-    order.timeout_now.term = term;
-    raft.follower_state.current_leader.id = raft.id;
-    on_message(raft.io, &order);
-    if (raft.state == RAFT_FOLLOWER) {
-        raft.follower_state.current_leader.id = 0;
-    }
-}
-
-void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
-    RaftIoGuard &guard = of(io);
-    const struct raft *engine = engine_of(io);
-    if (message->type == RAFT_TIMEOUT_NOW) {
-        guard.transfer_term_ = message->timeout_now.term + 1;
-        guard.receive_(io, message);
-        const bool stands = engine->state == RAFT_CANDIDATE && engine->candidate_state.disrupt_leader;
-        guard.transfer_term_ = stands ? engine->current_term : 0;
-        return;
-    }
-    if (message->type == RAFT_APPEND_ENTRIES && message->append_entries.term >= engine->current_term) {
-        const raft_index committed_at_leader = message->append_entries.leader_commit;
-        guard.receive_(io, message);
-        guard.note_append(engine->commit_index, committed_at_leader);
-        return;
-    }
-    const bool asks = message->type == RAFT_REQUEST_VOTE && !message->request_vote.disrupt_leader;
-    const bool helps = message->type == RAFT_REQUEST_VOTE_RESULT && !guard.is_transfer_term(engine->current_term);
-    if ((!asks && !helps) || !guard.abstains(io)) {
-        const MayVote vote(*static_cast<struct raft *>(io->data), message->type == RAFT_REQUEST_VOTE);
-        guard.receive_(io, message);
-    }
-}
-
-// Counts appends without progress. A leader that is wrong about this member's log sends entries that are refused, or
-// the same entries again and again.
-void RaftIoGuard::note_append(raft_index committed_here, raft_index committed_at_leader) {
-    const bool useless = committed_here <= max_commit_index_ && max_commit_index_ < committed_at_leader;
-    useless_appends_ = useless ? useless_appends_ + 1 : 0;
-    max_commit_index_ = std::max(max_commit_index_, committed_here);
-}
-
-// ---- Outgoing messages and disk writes ----
-
-int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *message, raft_io_send_cb done) {
-    RaftIoGuard &guard = of(io);
-    if (!guard.failure_.empty()) {
-        done(request, RAFT_IOERR);
-        return 0;
-    }
-    raft_message right = *message;
-    if (message->type == RAFT_APPEND_ENTRIES) {
-        // The follower notices that the omitted entries are missing, and the leader sends them then.
-        right.append_entries.n_entries = count_before_change(message->append_entries);
-    } else if (message->type == RAFT_REQUEST_VOTE) {
-        right.request_vote.disrupt_leader &= guard.is_transfer_term(message->request_vote.term);
-        guard.request_ = right.request_vote;
-    } else if (message->type == RAFT_REQUEST_VOTE_RESULT && !message->request_vote_result.vote_granted) {
-        right.request_vote_result.term = std::max(message->request_vote_result.term, engine_of(io)->current_term);
-    }
-    return guard.plain_.send(io, request, &right, done);
-}
-
-int RaftIoGuard::append(raft_io *io, raft_io_append *request, const raft_entry *entries, unsigned count,
-                        raft_io_append_cb done) {
-    RaftIoGuard &guard = of(io);
-    auto *write = new Write{.request = {}, .guard = &guard, .original = request, .done = done};
-    write->request.data = write;
-    const int status =
-        guard.plain_.append(io, &write->request, entries, count, [](raft_io_append *finished, int outcome) noexcept {
-            const std::unique_ptr<Write> own(static_cast<Write *>(finished->data));
-            own->guard->writes_--;
-            own->guard->ticks_waited_ = 0;
-            own->done(own->original, outcome);
-        });
-    guard.ticks_waited_ = guard.writes_++ == 0 ? 0 : guard.ticks_waited_;
-    (void)guard.check(io, status);
-    return 0;
-}
-
-int RaftIoGuard::set_term(raft_io *io, raft_term term) { return of(io).check(io, of(io).plain_.set_term(io, term)); }
-
-int RaftIoGuard::set_vote(raft_io *io, raft_id member) { return of(io).check(io, of(io).plain_.set_vote(io, member)); }
-
-int RaftIoGuard::truncate(raft_io *io, raft_index index) { return of(io).check(io, of(io).plain_.truncate(io, index)); }
 
 } // namespace pgbalancer

@@ -22,6 +22,10 @@ bool AgreedState::apply(uint64_t index, std::string_view text) {
     if (!command || !command->is_object()) {
         return false;
     }
+    if (const Json state = command->member("state"); state.is_object()) {
+        replace(state);
+        return true;
+    }
     const Json expect = command->member("expect");
     const Json set = command->member("set");
     const Json events = command->member("events");
@@ -46,6 +50,24 @@ bool AgreedState::apply(uint64_t index, std::string_view text) {
         events_.pop_front();
     }
     return true;
+}
+
+void AgreedState::replace(const Json &state) {
+    const auto revision_in = [](const Json &object) {
+        return static_cast<uint64_t>(object.member("revision").integer().value_or(0));
+    };
+    const auto value_in = [&](const Json &object) {
+        return Value{.revision = revision_in(object), .json = object.member("value").dump(JsonStyle::canonical)};
+    };
+    *this = {};
+    revision_ = revision_in(state);
+    const Json values = state.member("values");
+    for (const char *name : values.names()) {
+        values_[name] = value_in(values.member(name));
+    }
+    for (const Json &event : state.member("events").elements()) {
+        events_.push_back(value_in(event));
+    }
 }
 
 bool AgreedState::is_expected(const Json &revisions) const {
@@ -141,7 +163,7 @@ std::string SavedAgreedState::text() const {
 
 SavedAgreedState SavedAgreedState::from_text(std::string_view text) {
     const PeerMessageReader reader(text);
-    if (reader.kind() != kAgreedLine || reader.enclosed().empty()) {
+    if (reader.kind() != kAgreedLine || !Json::parse(reader.enclosed())) { // a power failure may have cut the file
         return {};
     }
     PerPeer<Progress> progress{};

@@ -29,6 +29,7 @@ namespace pgbalancer {
 //
 // A command is a JSON object: {"expect": {name: revision}, "set": {name: value or null}, "events": [value]}. Each key
 // is optional. Revision 0 expects that the value does not exist; null removes a value. Unknown keys are ignored.
+// The command {"state": text()} replaces the whole state, with its revisions.
 
 class AgreedState {
   public:
@@ -50,8 +51,10 @@ class AgreedState {
 
     // {"revision": n, "values": {name: {"revision": n, "value": value}}, "events": [{"revision": n, "value": value}]}
     std::string text() const;
+    std::string summary() const { return R"({"state":)" + text() + "}"; } // the command that gives this state
 
   private:
+    void replace(const Json &state);
     bool is_expected(const Json &revisions) const;
 
     uint64_t revision_ = 0;

@@ -2,12 +2,11 @@
 // and a supervisor that fails over. And the servers it looks after.
 #pragma once
 
-#include "watchdog/consensus/raft_engine.h"
+#include "simulation/watchdog/simulated_log.h"
 #include "watchdog/mandate/leader_mandate.h"
 #include "watchdog/members/agreed_state.h"
 
 #include <algorithm>
-#include <limits>
 #include <map>
 #include <memory>
 #include <random>
@@ -16,7 +15,7 @@
 #include <string>
 #include <vector>
 
-// See raft_engine.h for this macro.
+// See raft_guard.h for this macro.
 #define static_assert(...)
 extern "C" {
 #include <raft/fixture.h>
@@ -28,6 +27,8 @@ namespace pgbalancer::test {
 inline constexpr unsigned kNodes = 3;            // PostgreSQL servers
 inline constexpr raft_time kSettledDiskMs = 200; // every write that was begun has ended
 inline constexpr raft_time kPromiseMs = 800;     // not to vote; of an election time-out of 1 s
+
+inline constexpr unsigned kKeptEntries = 4; // few, so that members often need the leader's snapshot
 
 // The servers, as they are. Nobody in the simulation knows but by looking whether one answers.
 struct World {
@@ -83,13 +84,29 @@ class SimulatedPeer {
             static_cast<SimulatedPeer *>(fsm->data)->apply({static_cast<const char *>(entry->base), entry->len});
             return 0;
         };
+        fsm_.snapshot = [](raft_fsm *fsm, raft_buffer **data, unsigned *count) -> int {
+            const auto *peer = static_cast<SimulatedPeer *>(fsm->data);
+            if (!peer->alive_ || !peer->guard_.may_take_snapshot(*peer->raft_)) {
+                return RAFT_BUSY;
+            }
+            *data = static_cast<raft_buffer *>(raft_malloc(sizeof(raft_buffer)));
+            **data = raft_copy_of(peer->state_.summary());
+            *count = 1;
+            return 0;
+        };
+        fsm_.restore = [](raft_fsm *fsm, raft_buffer *data) {
+            static_cast<SimulatedPeer *>(fsm->data)->state_.apply(0, text_in(*data));
+            raft_free(data->base);
+            return 0;
+        };
     }
 
     void join(raft_fixture &cluster, unsigned place) {
         place_ = place;
         raft_fixture_grow(&cluster, &fsm_);
         raft_ = raft_fixture_get(&cluster, place);
-        guard_.install(*raft_);
+        log_.install(*raft_->io);
+        plain_ = *raft_->io;
         configure();
     }
     void crash(raft_fixture &cluster) {
@@ -112,9 +129,11 @@ class SimulatedPeer {
         state_ = AgreedState();
         busy_ = confirming_ = steps_down_ = wants_back_ = false;
         confirmed_ = 0;
+        *io = plain_;
+        guard_ = {};
         raft_init(raft_, io, &fsm_, place_ + 1, address.c_str());
         configure();
-        io->truncate(io, stored_ + 1);
+        log_.lose_after(stored_);
         abstain(cluster.time + kPromiseMs); // it does not remember what it has promised
         alive_ = true;
         raft_start(raft_);
@@ -132,6 +151,7 @@ class SimulatedPeer {
     raft_index applied() const { return alive_ ? raft_->last_applied : 0; }
     struct raft *raft() { return raft_; }
     const AgreedState &state() const { return state_; }
+    const SimulatedLog &log() const { return log_; }
 
     // What a supervisor does that leads: everything it knows comes from the agreed state.
     void supervise(std::mt19937 &random) {
@@ -262,7 +282,7 @@ class SimulatedPeer {
         raft_set_election_timeout(raft_, 1000);
         raft_set_heartbeat_timeout(raft_, 100);
         raft_set_pre_vote(raft_, true);
-        raft_set_snapshot_threshold(raft_, std::numeric_limits<unsigned>::max());
+        guard_.install(*raft_, kKeptEntries);
         raft_set_capacity_threshold(raft_, 0);
     }
 
@@ -297,6 +317,8 @@ class SimulatedPeer {
     unsigned place_ = 0;
     raft_fsm fsm_{};
     struct raft *raft_ = nullptr;
+    SimulatedLog log_;
+    raft_io plain_{}; // without the guard
     RaftIoGuard guard_;
     AgreedState state_;
     raft_change change_{};

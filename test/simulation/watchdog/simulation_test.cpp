@@ -66,6 +66,10 @@ class Schedule {
     int failures() const { return world_.failures; }
     size_t renewals() const { return mandates_.renewals(); }
     size_t commands() const { return truth_.steps.size(); }
+    int received_snapshots() const {
+        return std::ranges::fold_left(peers_, 0,
+                                      [](int sum, const auto &peer) { return sum + peer->log().received_snapshots(); });
+    }
 
   private:
     unsigned below(unsigned limit) { return static_cast<unsigned>(random_() % limit); }
@@ -168,7 +172,8 @@ class Schedule {
 
     bool is_well() const {
         const auto is_current = [&](const auto &peer) {
-            return peer->alive() && peer->applied() + 3 >= truth_.steps.rbegin()->first;
+            return peer->alive() && peer->applied() + 3 >= truth_.steps.rbegin()->first &&
+                   peer->log().size() <= 3 * kKeptEntries;
         };
         return world_.lost.empty() && !truth_.steps.empty() && std::ranges::all_of(peers_, is_current);
     }
@@ -206,6 +211,7 @@ TEST(random_schedules_keep_the_invariants) {
     int failures = 0;
     size_t commands = 0;
     size_t renewals = 0;
+    int snapshots = 0;
     unsigned wrong = 0;
     for (unsigned seed = first; seed < first + count; seed++) {
         Schedule schedule(seed);
@@ -216,13 +222,15 @@ TEST(random_schedules_keep_the_invariants) {
         }
         failures += schedule.failures();
         commands += schedule.commands();
+        snapshots += schedule.received_snapshots();
         renewals += schedule.renewals();
     }
-    print_message("%u schedules, %zu commands, %zu renewals of mandates, %d failures of a primary\n", count, commands,
-                  renewals, failures);
+    print_message("%u schedules, %zu commands, %zu renewals of mandates, %d failures of a primary, %d snapshots sent\n",
+                  count, commands, renewals, failures, snapshots);
     assert_int_equal(wrong, 0);
     assert_true(failures > static_cast<int>(count) / 2);
     assert_true(renewals > count * 100);
+    assert_true(snapshots > static_cast<int>(count) / 4);
 }
 
 // A follower has a command that the only voter lost in its crash. The voter's next command must not be taken for it.

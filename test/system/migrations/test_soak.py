@@ -1,6 +1,6 @@
 """The busy application runs through two pgbalancers, on three servers with synchronous replication, while one disturbance follows
-another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow. Only the watchdog grows,
-with its log of decisions (DETAILS.md).
+another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow. The watchdog may grow with
+its log of decisions, until that has reached its limit (DETAILS.md).
 
 SOAK_MINUTES in the environment sets the duration.
 """

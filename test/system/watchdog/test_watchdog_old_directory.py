@@ -74,6 +74,39 @@ def test_the_member_catches_up_by_itself(make_peers, count, signum):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_log_stays_short_and_absent_members_catch_up(make_peers):
+    peers = make_peers(3)
+    first = peers.await_leader()
+    leader, absent, emptied = (peers.balancers[(first + step) % 3] for step in range(3))
+    absent.stop(signal.SIGQUIT)
+    api = RestClient(leader.rest_port)
+    for weight in range(1, 2201):
+        assert api.post("/api/v1/nodes/0/weight", {"weight": weight % 1000}).status == 200
+    log = b"".join(file.read_bytes() for file in (leader.directory / "watchdog/log").iterdir())
+    assert 1000 < log.count(b'"expect"') < 1500
+
+    def start(balancer):
+        balancer.launch()
+        peers.wait_for(balancer.serves, 20, "it has started")
+
+    start(absent)
+    await_whole(peers)
+    emptied.stop(signal.SIGQUIT)
+    shutil.rmtree(emptied.directory / "watchdog")
+    start(emptied)
+    await_whole(peers)
+    for balancer in peers.balancers:
+        balancer.stop(signal.SIGQUIT)
+    for balancer in peers.balancers:
+        (balancer.directory / "watchdog/agreed").unlink()
+        balancer.launch()
+    peers.wait_for(lambda: all(balancer.serves() for balancer in peers.balancers), 20, "they have started")
+    await_whole(peers)
+    assert [ask(balancer, "nodes/0")["weight"] for balancer in peers.balancers] == [200] * 3
+
+
+@pytest.mark.long
 def test_the_member_says_why_it_waits_while_the_others_are_no_majority(make_peers):
     peers = make_peers(3)
     leader = peers.await_leader()

@@ -84,7 +84,7 @@ TEST(commands_make_the_state) {
     }
 }
 
-// A member that replays the commands gets the same state, whatever other log records lie between them.
+// A member gets the same state from the commands, whatever other log records lie between them, or from a summary.
 TEST(the_same_commands_give_the_same_state) {
     AgreedState first;
     AgreedState second;
@@ -96,8 +96,13 @@ TEST(the_same_commands_give_the_same_state) {
         const std::string command = R"({"expect":{")" + name + R"(":)" + std::to_string(revision + (index % 5 == 0)) +
                                     R"(},"set":{")" + name + R"(":)" + (index % 11 == 0 ? "null" : "0.1") +
                                     R"(},"events":[)" + std::to_string(index) + "]}";
+        const std::string before = first.summary();
         const bool done = first.apply(index, command);
         applied += done;
+        if (index % 100 < 3) {
+            second.apply(index, R"({"set":{"stale":1},"events":[0]})");
+            second.apply(index, before);
+        }
         if (second.apply(index, command) != done) {
             fail();
         }

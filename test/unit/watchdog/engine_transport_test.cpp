@@ -43,6 +43,7 @@ struct Engine final : Consensus::Observer {
     }
     uint64_t id() const { return MemberAddress::from_text(address)->id(); }
     void on_command(uint64_t, std::string_view command) override { commands.emplace_back(command); }
+    std::string summary() const override { return {}; } // the test ends before the first snapshot
     void on_change() override {}
     void on_failure(const Error &) override {}
 };

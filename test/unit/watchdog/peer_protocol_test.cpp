@@ -289,6 +289,9 @@ TEST(saved_records_are_read_back) {
     const bool whole = MemberRecord::from_text(record.text()) == record;
     const SavedAgreedState read = SavedAgreedState::from_text(memory.text());
     assert_true(whole);
+    for (size_t kept = 0; kept < memory.text().size() - 1; kept++) {
+        assert_int_equal(SavedAgreedState::from_text(memory.text().substr(0, kept)).revision, 0);
+    }
     assert_true(read.revision == 7 && read.command == 9 && read.founded && read.planned == 0b11 &&
                 read.state == memory.state);
     for (const char *text : {"", "pgbalancer member 1\n", "pgbalancer member 1\ncluster a\n",

@@ -12,6 +12,8 @@
 #include <fstream>
 #include <functional>
 #include <memory>
+#include <random>
+#include <ranges>
 #include <string>
 #include <sys/resource.h>
 #include <vector>
@@ -68,6 +70,7 @@ class Peer final : public Consensus::Observer {
 
     Status create() {
         commands.clear();
+        delivered = last_index = 0;
         transport_.version = 1;
         raft_uv_tcp_init(&transport_, loop_.get());
         auto created = RaftEngine::create({.loop = loop_.get(),
@@ -76,7 +79,8 @@ class Peer final : public Consensus::Observer {
                                            .id = member.id,
                                            .address = member.address,
                                            .election_timeout = std::chrono::milliseconds(kElectionUs / 1000),
-                                           .heartbeat = heartbeat},
+                                           .heartbeat = heartbeat,
+                                           .kept_entries = kept_entries},
                                           *this);
         if (!created) {
             raft_uv_tcp_close(&transport_);
@@ -136,7 +140,19 @@ class Peer final : public Consensus::Observer {
     }
     bool leads() const { return engine && engine->role() == Role::leader; }
 
-    void on_command(uint64_t, std::string_view command) override { commands.emplace_back(command); }
+    // The state is the list of all commands. Its summary has a line feed before each.
+    void on_command(uint64_t index, std::string_view command) override {
+        delivered++;
+        last_index = index;
+        if (command.starts_with('\n')) {
+            commands = command.substr(1) | std::views::split('\n') | std::ranges::to<std::vector<std::string>>();
+        } else {
+            commands.emplace_back(command);
+        }
+    }
+    std::string summary() const override {
+        return "\n" + (commands | std::views::join_with('\n') | std::ranges::to<std::string>());
+    }
     void on_change() override { changes++; }
     void on_failure(const Error &why) override { failure = why.message; }
 
@@ -150,16 +166,20 @@ class Peer final : public Consensus::Observer {
     std::string directory;
     std::unique_ptr<RaftEngine> engine;
     std::chrono::milliseconds heartbeat{20};
+    unsigned kept_entries = 1024;
     std::vector<std::string> commands;
+    size_t delivered = 0; // since the start
+    uint64_t last_index = 0;
     std::string failure;
     int changes = 0;
 };
 
 // The first is alone; the others are admitted, with empty disks.
 struct Cluster {
-    explicit Cluster(size_t size) {
+    explicit Cluster(size_t size, unsigned kept_entries = 1024) {
         for (size_t i = 0; i < size; i++) {
             peers.push_back(std::make_unique<Peer>(loop, i + 1));
+            peers.back()->kept_entries = kept_entries;
         }
         ready = peers[0]->create() && peers[0]->engine->bootstrap() && peers[0]->engine->start() &&
                 loop.run_until([&] { return peers[0]->leads(); }) && propose_some(*peers[0], 100);
@@ -376,6 +396,76 @@ TEST(the_survivor_continues_alone_on_request) {
     assert_true(nothing);
 }
 
+// Members are absent for a few commands or for many, and join with an empty disk.
+TEST(the_log_stays_short) {
+    constexpr size_t kKept = 40;
+    Cluster cluster(3, kKept);
+    std::mt19937 random(1);
+    bool good = cluster.ready;
+    for (int round = 0; round < 11 && good; round++) {
+        Peer *leader = cluster.wait_for_leader();
+        Peer &absent = *cluster.peers[(leader->member.id + random() % 2) % 3];
+        absent.stop();
+        for (size_t left = 1 + random() % 12; left > 0; left--) {
+            good = good && cluster.propose_some(*leader, 1 + random() % 30);
+        }
+        good = good && absent.start() && cluster.is_known_to(absent);
+        if (round % 4 == 3) {
+            leader->stop();
+            good = good && cluster.wait_for_leader() != nullptr && leader->start();
+        }
+        if (!good) {
+            print_error("round %d: member %ju has %zu of %zu commands %s\n", round, absent.member.id,
+                        absent.commands.size(), cluster.all.size(), absent.failure.c_str());
+        }
+    }
+    size_t most_delivered = 0;
+    size_t most_files = 0;
+    for (const auto &peer : cluster.peers) {
+        good = good && cluster.is_known_to(*peer);
+    }
+    const uint64_t last_index = cluster.peers[0]->last_index;
+    for (const auto &peer : cluster.peers) {
+        peer->stop();
+        most_files =
+            std::max<size_t>(most_files, std::ranges::distance(std::filesystem::directory_iterator(peer->directory)));
+    }
+    for (const auto &peer : cluster.peers) {
+        good = good && peer->start() && peer->engine->last_command_at_start() == last_index;
+    }
+    for (const auto &peer : cluster.peers) {
+        good = good && cluster.is_known_to(*peer) && peer->last_index == last_index && peer->failure.empty();
+        most_delivered = std::max(most_delivered, peer->delivered);
+    }
+    assert_true(good);
+    assert_true(cluster.all.size() > 20 * kKept);
+    assert_in_range(most_delivered, 1, 3 * kKept);
+    assert_in_range(most_files, 1, 16);
+}
+
+// The others' snapshots hold commands that the survivor has lost, and cannot be cut back.
+TEST(a_snapshot_that_contradicts_the_leader_is_reported) {
+    Cluster cluster(3, 40);
+    Peer &first = *cluster.peers[0];
+    Peer &survivor = *cluster.peers[1];
+    Peer &third = *cluster.peers[2];
+    bool good = cluster.ready && cluster.is_known_to(survivor);
+    survivor.stop();
+    const std::vector<std::string> known = cluster.all;
+    good = good && cluster.propose_some(first, 200) && cluster.is_known_to(third);
+    first.stop();
+    third.stop();
+    cluster.all = known;
+    good = good && survivor.create() && survivor.engine->continue_alone() && survivor.engine->start() &&
+           cluster.loop.run_until([&] { return survivor.engine->members().size() == 1; }) &&
+           cluster.propose_some(survivor, 5) && cluster.is_known_to(survivor) && third.start();
+    const Outcome returns = survivor.add(third);
+    assert_true(good);
+    assert_int_equal(returns, Outcome::refused);
+    assert_true(third.engine->useless_appends() > 20);
+    assert_int_equal(survivor.voters(), 1);
+}
+
 // A promise to the leader holds even after the leader has gone.
 TEST(an_abstaining_member_neither_votes_nor_stands) {
     Cluster cluster(3);
@@ -443,6 +533,25 @@ class FullDisk {
         setrlimit(RLIMIT_FSIZE, &limits);
     }
 };
+
+TEST(a_cut_snapshot_is_an_error) {
+    Cluster cluster(1, 40);
+    Peer &peer = *cluster.peers[0];
+    const auto is_snapshot = [](const std::filesystem::path &file) {
+        return file.filename().string().starts_with("snapshot-") && !file.has_extension();
+    };
+    const bool has_snapshot = cluster.loop.run_until(
+        [&] { return std::ranges::any_of(std::filesystem::directory_iterator(peer.directory), is_snapshot); });
+    peer.stop();
+    for (const auto &file : std::filesystem::directory_iterator(peer.directory)) {
+        if (is_snapshot(file)) {
+            std::filesystem::resize_file(file, file.file_size() / 2);
+        }
+    }
+    const std::string damaged = why_not(cluster.loop, peer.directory);
+    assert_true(has_snapshot);
+    assert_true(damaged.ends_with("the snapshot of the Raft log is damaged, or from a newer version"));
+}
 
 TEST(a_failing_disk_is_reported) {
     Cluster cluster(2);
