@@ -157,9 +157,11 @@ Result<SiteMachine> find_this_machine(const std::string &host_option, const std:
 
 // The columns are version, name, port, status, owner, data directory and log file. A path may contain single blanks.
 std::vector<DebianCluster> parse_debian_clusters(std::string_view text) {
+    // A data directory and the last column may both contain blanks. Only the heading shows where that column begins.
+    const size_t last_column = take_until(text, '\n').find("Log file");
     std::vector<DebianCluster> clusters;
     while (!text.empty()) {
-        std::string_view line = take_until(text, '\n');
+        std::string_view line = take_until(text, '\n').substr(0, last_column);
         const auto next_word = [&line] {
             line = trimmed(line);
             return std::string(take_until(line, ' '));
@@ -182,10 +184,7 @@ std::vector<DebianCluster> parse_debian_clusters(std::string_view text) {
             }
         }
         cluster.owner = next_word();
-        line = trimmed(line);
-        const size_t log_file = line.find(" /");
-        cluster.data_directory =
-            trimmed(line.substr(0, log_file != std::string_view::npos ? log_file : line.rfind(' ')));
+        cluster.data_directory = trimmed(line);
         if (!cluster.data_directory.empty()) {
             clusters.push_back(std::move(cluster));
         }
@@ -194,7 +193,7 @@ std::vector<DebianCluster> parse_debian_clusters(std::string_view text) {
 }
 
 Result<std::vector<DebianCluster>> list_debian_clusters() {
-    const auto listed = program_output({"pg_lsclusters", "--no-header"});
+    const auto listed = program_output({"pg_lsclusters"});
     if (!listed) {
         return make_error("a site needs PostgreSQL from Debian's packages: {}", listed.error().message);
     }

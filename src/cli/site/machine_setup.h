@@ -46,7 +46,7 @@ struct DebianCluster {
 
 // Fails if postgresql-common is not installed.
 Result<std::vector<DebianCluster>> list_debian_clusters();
-// Parses the output of `pg_lsclusters --no-header`. Pure.
+// Parses the output of `pg_lsclusters`. Pure.
 std::vector<DebianCluster> parse_debian_clusters(std::string_view text);
 
 // Fails if Debian's systemd unit cannot start a cluster with this name. Pure.

@@ -84,8 +84,9 @@ TEST(all_members_fit_into_max_connections) {
 
 TEST(the_list_of_debian_clusters_is_read) {
     const auto clusters = parse_debian_clusters(
-        "13 old  5433 down,binaries_missing   postgres /srv/my data                log/postgresql-%Y.log\n"
-        "15 main 5432 online,recovery,patroni other    /var/lib/postgresql/15/main /var/log/postgresql/15.log\n");
+        "Ver Cluster Port Status                  Owner    Data directory              Log file\n"
+        "13  old     5433 down,binaries_missing   postgres /srv/my data                log/my log, log/my log.csv\n"
+        "15  main    5432 online,recovery,patroni other    /var/lib/postgresql/15/main syslog, /var/log/15.log\n");
     assert_true(clusters.size() == 2);
     assert_true(clusters[0].data_directory == "/srv/my data" && !clusters[0].is_running && !clusters[0].has_programs);
     assert_true(clusters[1].unit() == "postgresql@15-main.service" && clusters[1].port == 5432);
