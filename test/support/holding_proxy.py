@@ -42,6 +42,7 @@ class HoldingProxy:
         self._links: list[_Link] = []
         self._signs: tuple[bytes, ...] = ()
         self._lasting_sign = b""
+        self._delayed_sign = b""
         self._released = threading.Event()
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -52,6 +53,10 @@ class HoldingProxy:
     def hold_all(self, sign: bytes) -> None:
         """Like hold(), for each request with this sign."""
         self._lasting_sign = sign
+
+    def delay(self, sign: bytes) -> None:
+        """The next request with this sign reaches the server only after release()."""
+        self._delayed_sign = sign
 
     def is_holding(self) -> bool:
         return any(link.is_held for link in self._links)
@@ -103,6 +108,9 @@ class HoldingProxy:
                     if signs and not link.is_spared and all(sign in data for sign in signs):
                         link.is_held, self._signs = True, ()
                     link.is_held |= self._lasting_sign != b"" and self._lasting_sign in data
+                    if self._delayed_sign and self._delayed_sign in data:
+                        self._delayed_sign = b""
+                        self._released.wait()
                     link.used_at = time.monotonic()
                     link.is_sending_request = True
                     server.sendall(data)

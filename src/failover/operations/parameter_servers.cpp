@@ -15,6 +15,7 @@ using namespace std::chrono_literals;
 
 constexpr std::chrono::milliseconds kParameterAnswerTime = 3s;
 constexpr std::chrono::milliseconds kReloadTime = 2s;
+constexpr std::chrono::milliseconds kTakeBackTime = 30s;
 
 constexpr const char *kParameterFactsQuery =
     "SELECT system_identifier, pg_is_in_recovery(), current_setting('is_superuser'), "
@@ -238,12 +239,40 @@ Status ParameterServers::try_value(const std::string &name, const ServerValue &v
     if (value && is_same_entry(name, value, former)) {
         return Ok{};
     }
+    const auto session = op_.query_row(primary_, "SELECT format('pid = %s AND backend_start = %L', pid, backend_start) "
+                                                 "FROM pg_stat_activity WHERE pid = pg_backend_pid()");
+    if (!session) {
+        return session.error();
+    }
     Status written = write(primary, name, value);
     if (!written && !written.error().sqlstate.empty()) {
         return written;
     }
-    const Status restored = write(primary, name, former); // also after a lost answer
-    return written ? restored : written;
+    if (!(written && write(primary, name, former)) && !take_back(name, former, session->front())) {
+        left_entry_ =
+            fmt::format("{} stopped answering while it checked {}, and its postgresql.auto.conf may have kept "
+                        "the new value. Set or reset the parameter again when the server answers",
+                        op_.name(primary_), name);
+        log_at(LogLevel::warning, "{}", left_entry_);
+        return Error{left_entry_};
+    }
+    return written;
+}
+
+// A statement whose answer is lost may still arrive. So its session, a condition on pg_stat_activity, must end first.
+bool ParameterServers::take_back(const std::string &name, const ServerValue &former, const std::string &session) {
+    bool is_back = false;
+    const auto is_over = [&] {
+        const auto left = op_.query(
+            primary_,
+            fmt::format("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {} AND pid <> pg_backend_pid()",
+                        session),
+            kParameterAnswerTime);
+        is_back = left && left->empty() && write(*find(primary_), name, former);
+        return is_back || op_.reporter.is_abandoned();
+    };
+    (void)op_.await(is_over, kTakeBackTime, 100ms);
+    return is_back;
 }
 
 Status ParameterServers::check_value(std::string_view name, const ServerParameters &values) const {

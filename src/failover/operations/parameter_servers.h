@@ -52,6 +52,8 @@ class ParameterServers {
     // Has PostgreSQL check the value: writes the entry on the primary, and puts the former entry back at once. Call it
     // only without an obstacle(). The error has PostgreSQL's message.
     Status try_value(const std::string &name, const ServerValue &value);
+    // Says which entry try_value() may have left on the primary, because that has stopped answering. Usually empty.
+    const std::string &left_entry() const { return left_entry_; }
     // Calls check_value_on() for every server.
     Status check_value(std::string_view name, const ServerParameters &values) const;
 
@@ -67,12 +69,14 @@ class ParameterServers {
     void ask(const std::function<std::string(const ParameterServer &)> &statement, size_t columns,
              const std::function<void(ParameterServer &, const std::vector<std::string> &)> &on_row);
     Status write(const ParameterServer &server, const std::string &name, const ServerValue &entry);
+    bool take_back(const std::string &name, const ServerValue &former, const std::string &session);
     void leave_former_values(const ParameterServer &server, const ServerParameters &stored);
     bool apply_to(ParameterServer &server, const ServerParameters &stored);
 
     RunningOperation &op_;
     const int primary_;
     std::vector<ParameterServer> servers_;
+    std::string left_entry_;
 };
 
 // Fails if the server could not start, stream or be reached because of `name`, once it has all `values`. In

@@ -177,7 +177,7 @@ class ParameterWork {
                 continue;
             }
             refused_.set(name, why);
-            if (all_or_nothing) {
+            if (all_or_nothing || !servers.left_entry().empty()) {
                 return {};
             }
         }
@@ -196,6 +196,10 @@ class ParameterWork {
             return ParameterRound::unfinished;
         }
         const ServerParameters good = accepted(servers, values, all_or_nothing);
+        if (!servers.left_entry().empty()) {
+            answer(AnswerCode::unavailable, servers.left_entry());
+            return ParameterRound::unfinished;
+        }
         ServerParameters next = stored_;
         ParameterNames names;
         for (const auto &[name, value] : good) {

@@ -1,5 +1,6 @@
 """bctl parameters: PostgreSQL's parameters on every server."""
 
+import contextlib
 import json
 import shutil
 
@@ -7,6 +8,7 @@ import pytest
 
 from support.bctl import Bctl
 from support.credentials import make_certificate
+from support.holding_proxy import HoldingProxy
 from support.moving_cluster import ADMIN, await_writes, end, installed, pid_in, restarting, status_of
 from support.ports import free_port
 from support.rest_client import RestClient
@@ -57,6 +59,17 @@ def stored(balancer) -> str:
 def has_pending_restart(balancer) -> list[bool]:
     client = RestClient(balancer.rest_port)
     return [client.get(f"/api/v1/nodes/{node}").json["pending_restart"] for node in range(3)]
+
+
+def test_a_trial_value_that_arrives_late_does_not_stay(moving, guard, bctl):
+    with contextlib.closing(HoldingProxy(moving.primary.port)) as proxy:
+        balancer, before = guard(backend_port0=proxy.port), files(moving)
+        proxy.delay(b"ALTER SYSTEM SET")
+        assert "nothing was changed" in bctl(balancer, "parameters", "set", "work_mem=2GB", code=USAGE).err
+        proxy.release()
+        sessions = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'pgbalancer operation'"
+        await_condition(lambda: not moving.primary.query(sessions), what="the late statement's session has ended")
+        assert files(moving) == before
 
 
 def test_values_stay_text_and_a_reset_restores_the_files(moving, guard, bctl):
