@@ -58,7 +58,7 @@ constexpr OptionHelp kCommandOptions[] = {
               "                         site follow: even if the other site fails the checks"},
     {"renew", "--renew            upgrade: keep the program, and apply the parameters that need a restart"},
     {"check", "--check            upgrade: only say what would happen"},
-    {"yes", "--yes              attach, promote, recover, site: do not ask before commits are given up"},
+    {"yes", "--yes              attach, promote, recover, site: accept a loss of commits or other data"},
     {"terminate",
      "--terminate        promote, restart, follow: end transactions that outlast switchover_drain_timeout"},
     {"all", "--all              restart, instead of ID: restart the standbys one by one, then switch over"},

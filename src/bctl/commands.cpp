@@ -206,15 +206,18 @@ Json terminate_option(const CommandLine &line) { return line.terminate ? Json(tr
 // Sends a request that may give up commits.
 CommandResult<Json> post_with_consent(Session &session, const CommandLine &line, const char *pattern,
                                       const Json &body) {
-    const std::string path = path_with_argument(pattern, line);
-    auto response = session.api().change("POST", asks_first(line) ? path + "?keep_commits=true" : path, body);
+    const auto post = [&](bool keeps_commits) {
+        return session.api().change(
+            "POST", fmt::format("{}?keep_commits={}", path_with_argument(pattern, line), keeps_commits), body);
+    };
+    auto response = post(asks_first(line));
     if (response || !response.error().loses_commits) {
         return response;
     }
     if (!accepts_loss(response.error().message)) {
         return Failure{ExitCode::conflict, "nothing was changed"};
     }
-    return session.api().change("POST", path, body);
+    return post(false);
 }
 
 ExitCode run_operation(Session &session, const CommandLine &line, const char *path, const Json &body) {
@@ -280,7 +283,8 @@ ExitCode restart_node(Session &session, const CommandLine &line) {
                                      {"if_role", line.if_role},
                                      {"if_older_than", line.if_older_than},
                                      {"timeout_seconds", seconds_option(line)}});
-    return run_operation(session, line, "nodes/{}/restart", body);
+    return follow_operation(session, line,
+                            session.api().change("POST", path_with_argument("nodes/{}/restart", line), body));
 }
 
 ExitCode reconnect(Session &session, const CommandLine &line) {

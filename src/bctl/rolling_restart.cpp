@@ -2,8 +2,9 @@
 //
 // Each step is an ordinary operation, and begins only while all standbys stream. A switchover restarts the primary, as
 // a standby. The primary is restarted in place if no switchover is possible, if a switchover would lose a logical
-// replication slot, or if the primary must come first. A standby is *held* while it must keep a higher limit, such as
-// max_connections, than the stored one. It restarts after the primary, and also before if other changes wait there.
+// replication slot or unlogged rows, or if the primary must come first. A standby is *held* while it must keep a higher
+// limit, such as max_connections, than the stored one. It restarts after the primary, and also before if other changes
+// wait there.
 #include "bctl/session.h"
 #include "common/text_table.h"
 #include "ipc/operation_hints.h"
@@ -219,7 +220,8 @@ class RollingRestart {
         }
         const std::optional<Json> switchover = id == primary_ ? plan_switchover() : std::nullopt;
         Step done = switchover ? switch_over(*switchover) : restart(id);
-        if (!done && done.error().message.ends_with(kRestartPrimaryFirst) && awaits_primary) {
+        if (!done && (done.error().message.contains(kNeedsConsent) ||
+                      (done.error().message.ends_with(kRestartPrimaryFirst) && awaits_primary))) {
             show_step(done.error().message);
             id = primary_;
             done = restart(id);

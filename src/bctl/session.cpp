@@ -165,11 +165,21 @@ ExitCode run_command(const CommandLine &line) {
     return line.command->run(session, line);
 }
 
+static bool has_terminal() { return isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0; }
+
+// A script consents by --force too, and by the two commands whose purpose is to give up another history.
 bool asks_first(const CommandLine &line) {
-    return !line.yes && isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0;
+    const bool implies_loss = line.force || line.command->name == "recover" || line.command->name == "take-over";
+    return !line.yes && (has_terminal() || !implies_loss);
 }
 
-bool accepts_loss(std::string_view loss) { return confirm(fmt::format("warning: {}\n", loss)); }
+bool accepts_loss(std::string_view loss) {
+    if (!has_terminal()) {
+        fmt::print(stderr, "warning: {}\nTo accept that, add --yes.\n", loss);
+        return false;
+    }
+    return confirm(fmt::format("warning: {}\n", loss));
+}
 
 PollTimer::PollTimer(std::chrono::seconds limit) : end_(monotonic_now() + limit) {}
 

@@ -42,9 +42,9 @@ class Session {
 // Prints the help or the version, or loads the settings and runs the command.
 ExitCode run_command(const CommandLine &line);
 
-// Returns true if a person at a terminal must agree before the command gives up commits.
+// Returns true if the command line lacks the consent to give up commits or other data.
 bool asks_first(const CommandLine &line);
-// Shows what would be lost, and returns true if that person agrees.
+// Shows what would be lost, and returns true if a person at a terminal agrees.
 bool accepts_loss(std::string_view loss);
 
 // Paces polling. The interval starts short, because a switchover takes a fraction of a second, and then grows.

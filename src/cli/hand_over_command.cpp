@@ -57,6 +57,10 @@ class HandOver {
             fmt::print("{}\n", message);
             return 0;
         }
+        if (message.contains(kNeedsConsent)) {
+            fmt::print("node {} is not handed over: {}\n", server_.id, message);
+            return 0;
+        }
         if (message.ends_with(kStartsAsPrimary) && has_server_consent()) {
             remove_standby_signal();
         }

@@ -208,8 +208,9 @@ class StandbyBuilder {
             return ready.error();
         }
         // A standby that refuses the health check's login may still count as receiving WAL.
-        const auto begun = session_.api().change("POST", fmt::format("nodes/{}/recovery", record_.admission.number),
-                                                 Json::object({{"force", replaces_data}}));
+        const auto begun =
+            session_.api().change("POST", fmt::format("nodes/{}/recovery?keep_commits=false", record_.admission.number),
+                                  Json::object({{"force", replaces_data}}));
         return begun ? Result<Json>(*begun) : Error{begun.error().message};
     }
 

@@ -76,6 +76,9 @@ inline std::vector<std::string> lines_of_answer(std::string_view answer) {
     return lines;
 }
 
+// The beginning of the message of the condition unlogged_tables. The databases' names follow.
+inline constexpr std::string_view kUnloggedWouldBeEmptied =
+    "a switchover or failover empties the unlogged tables in these databases: ";
 // The beginning of the message of the condition logical_slots. The slots' names follow.
 inline constexpr std::string_view kSlotsWouldBeMissing =
     "after a promotion of this node, these logical replication slots would be missing: ";

@@ -176,9 +176,7 @@ std::string citus_would_refuse_writes(const CheckedNode &subject) {
 
 std::string has_unlogged_tables(const CheckedNode &subject) {
     const std::string databases(subject.answer("unlogged_tables"));
-    return databases.empty()
-               ? ""
-               : fmt::format("a switchover or failover empties the unlogged tables in these databases: {}", databases);
+    return databases.empty() ? "" : fmt::format("{}{}", kUnloggedWouldBeEmptied, databases);
 }
 
 std::string archiver_fails(const CheckedNode &subject) {

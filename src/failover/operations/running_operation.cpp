@@ -171,7 +171,8 @@ RunningOperation::RunningOperation(OperationContext &context, Surroundings &surr
       force(context.force), terminate(context.terminate), system_identifier(context.system_identifier),
       restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
       given_up_us(context.given_up_us), left_behind_at(context.left_behind_at), cascading(context.cascading),
-      hands_over(context.hands_over), is_automatic(context.is_automatic), lost_primary(find_lost_primary(context)) {}
+      hands_over(context.hands_over), is_automatic(context.is_automatic), keeps_data(context.keeps_data),
+      lost_primary(find_lost_primary(context)) {}
 
 bool RunningOperation::await(const std::function<bool()> &done, std::chrono::milliseconds timeout,
                              std::chrono::milliseconds interval) {

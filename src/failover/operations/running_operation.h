@@ -102,6 +102,7 @@ class RunningOperation {
     const std::vector<int> cascading;
     const bool hands_over;
     const bool is_automatic;
+    const bool keeps_data;
     // The primary that the operation replaces, or -1. Unlike operation.old_primary, it is also known if that server has
     // been down since pgbalancer started.
     const int lost_primary;

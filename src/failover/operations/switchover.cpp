@@ -67,6 +67,9 @@ class Switchover {
             return copied;
         }
         update_slot_warning();
+        if (Status kept = check_consent(); !kept) {
+            return kept;
+        }
         if (Status done = checkpoint(); !done) {
             return done;
         }
@@ -113,6 +116,19 @@ class Switchover {
                 warnings_ += "; " + problem.message;
             }
         }
+    }
+
+    Status check_consent() const {
+        std::string losses;
+        for (const std::string_view loss : {kUnloggedWouldBeEmptied, kSlotsWouldBeMissing}) {
+            if (const size_t begin = warnings_.find(fmt::format("; {}", loss)); begin != std::string::npos) {
+                losses += warnings_.substr(begin, warnings_.find(';', begin + 1) - begin);
+            }
+        }
+        if (losses.empty() || !op_.keeps_data) {
+            return Ok{};
+        }
+        return make_error("{}{}{}", kNeedsConsent, op_.hands_over ? "" : ", which needs consent (bctl: --yes)", losses);
     }
 
     // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.

@@ -66,6 +66,7 @@ struct OperationContext {
     bool hands_over = false;
     // No person has asked for this `follow`. It stops no primary, and rewinds no server.
     bool is_automatic = false;
+    bool keeps_data = false;   // a switchover fails if it would lose unlogged tables' rows or a logical slot
     std::string obstacle = {}; // if not empty, the operation fails at once with this message
 };
 

@@ -10,6 +10,9 @@ namespace pgbalancer {
 // A restart or switchover has stopped no server, because a standby cannot start with a lower limit than the primary's.
 inline constexpr std::string_view kRestartPrimaryFirst = "restart the primary with the lower value first";
 
+// A switchover has changed nothing, because it would lose unlogged tables' rows or a logical slot.
+inline constexpr std::string_view kNeedsConsent = "the switchover would lose data";
+
 // A hand-over has replaced the primary.
 inline constexpr std::string_view kStartsAsStandby = "is stopped, and will start as a standby";
 // A hand-over has stopped the primary, but has promoted no standby.

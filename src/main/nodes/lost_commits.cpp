@@ -111,13 +111,18 @@ std::string loss_by_takeover(const SharedState &shared) {
                        site.has_primary() ? "; that primary still answers" : "");
 }
 
-std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node) {
-    for (const Problem &problem : find_problems(last_answers(shared, config))) {
-        if (problem.condition == "logical_slots" && (node < 0 || problem.node == node)) {
-            return fmt::format("node {}: {}", id_of_node(shared, problem.node), problem.message);
-        }
+std::string loss_by_following(const SharedState &shared) {
+    std::string loss = "this site will take no writes; if the other site already has a primary, this gives up the "
+                       "commits that it lacks";
+    Answers answers = shared.primary_node() < 0 ? Answers() : last_answers(shared, shared.primary_node());
+    if (std::string &slots = answers["logical_slots"]; !slots.empty()) {
+        std::ranges::replace(slots, '\n', ' ');
+        loss += "; the other site lacks these logical slots: " + slots;
     }
-    return {};
+    if (const std::string &databases = answers["unlogged_tables"]; !databases.empty()) {
+        loss += "; it lacks the rows of the unlogged tables in these databases: " + databases;
+    }
+    return loss;
 }
 
 void record_loss(SharedState &shared, int node, const std::string &loss) {

@@ -26,9 +26,8 @@ std::string loss_by_recovery(const SharedState &shared, const NodeTable &table, 
 
 // Says how much of the other site's WAL a standby cluster may lack. Never empty.
 std::string loss_by_takeover(const SharedState &shared);
-
-// Returns which logical replication slots a switchover to `node` (-1 = any standby) would lose, or an empty text.
-std::string slots_lost_by_switchover(const SharedState &shared, const Config &config, int node);
+// Says what this site gives up when it follows another, by the primary's last answers. Never empty.
+std::string loss_by_following(const SharedState &shared);
 
 // Logs the loss, and adds it to the history.
 void record_loss(SharedState &shared, int node, const std::string &loss);

@@ -122,10 +122,8 @@ Operations::StartResult ClusterOperations::promote(int node, Consent consent) {
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refused_start(std::move(missing));
     }
-    if (std::string loss = consent.asks_first ? slots_lost_by_switchover(shared_, config_, node) : ""; !loss.empty()) {
-        return {.code = AnswerCode::loses_commits, .message = std::move(loss)};
-    }
-    return current_.begin(OperationKind::switchover, node, primary, {.force = force, .terminate = consent.terminate});
+    return current_.begin(OperationKind::switchover, node, primary,
+                          {.force = force, .terminate = consent.terminate, .asks_first = consent.asks_first});
 }
 
 Operations::StartResult ClusterOperations::hand_over(int node) {
@@ -139,10 +137,8 @@ Operations::StartResult ClusterOperations::hand_over(int node) {
     if (shared_.in_maintenance()) {
         return refused_start("maintenance mode is on");
     }
-    if (std::string loss = slots_lost_by_switchover(shared_, config_, -1); !loss.empty()) {
-        return refused_start(std::move(loss));
-    }
-    return current_.begin(OperationKind::switchover, -1, node, {.terminate = true, .hands_over = true});
+    return current_.begin(OperationKind::switchover, -1, node,
+                          {.terminate = true, .asks_first = true, .hands_over = true});
 }
 
 Operations::StartResult ClusterOperations::begin_recovery(int node, Consent consent, int64_t given_up_us) {
@@ -231,9 +227,7 @@ Operations::StartResult ClusterOperations::follow_site(std::string_view servers,
         return refused_start(std::move(obstacle));
     }
     if (consent.asks_first && !is_standby_cluster(config_)) {
-        return {.code = AnswerCode::loses_commits,
-                .message = "this site will take no writes; if the other site already has a primary, this gives up the "
-                           "commits that it lacks"};
+        return {.code = AnswerCode::loses_commits, .message = loss_by_following(shared_)};
     }
     return current_.begin(OperationKind::follow, -1, nodes_.lineage().last_primary,
                           {.force = consent.force, .terminate = consent.terminate, .other_site = std::string(servers)});

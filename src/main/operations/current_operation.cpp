@@ -185,7 +185,8 @@ void CurrentOperation::start() {
                 .left_behind_at = options.left_behind_at,
                 .cascading = cascading,
                 .hands_over = options.hands_over,
-                .is_automatic = operation_.kind == OperationKind::follow && options.other_site.empty()};
+                .is_automatic = operation_.kind == OperationKind::follow && options.other_site.empty(),
+                .keeps_data = options.asks_first && !options.force};
     });
     if (!started) {
         return finish(OperationState::failed, started.error().message);

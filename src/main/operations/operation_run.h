@@ -42,8 +42,8 @@ struct OperationOptions {
     bool resumes = false; // for this field and the next two, see OperationContext
     int64_t given_up_us = 0;
     int left_behind_at = -1;
-    std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
-    bool asks_first = false;
+    std::string loss = {};       // the commits that a request gives up; see nodes/lost_commits.h
+    bool asks_first = false;     // the request has no consent to a loss
     bool hands_over = false;     // see OperationContext
     std::string other_site = {}; // the value of standby_cluster that a requested `follow` sets
 };

@@ -32,8 +32,7 @@ class Operations {
     // canceled. The result is `incomplete` until that recovery has ended; call again then.
     virtual StartResult promote(int node, Consent consent) = 0;
     // A switchover from the primary `node`, whose machine is shutting down; see OperationContext::hands_over. It is
-    // refused in maintenance mode, and if it would lose a logical slot. It cancels a running recovery, as promote()
-    // does.
+    // refused in maintenance mode, and fails if it would lose data. It cancels a running recovery.
     virtual StartResult hand_over(int node) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL. An
     // automatic recovery that has not begun to copy is canceled, as in promote().

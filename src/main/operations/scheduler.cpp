@@ -132,12 +132,13 @@ NextCheck Scheduler::check() {
 }
 
 void Scheduler::begin(const Schedule &schedule) {
-    const Operations::StartResult begun = schedule.kind == OperationKind::restart
-                                              ? operations_.restart({.node = schedule.node,
-                                                                     .force = schedule.force,
-                                                                     .conditions = schedule.conditions,
-                                                                     .timeout = std::chrono::seconds(schedule.seconds)})
-                                              : operations_.promote(schedule.candidate, {.force = schedule.force});
+    const Operations::StartResult begun =
+        schedule.kind == OperationKind::restart
+            ? operations_.restart({.node = schedule.node,
+                                   .force = schedule.force,
+                                   .conditions = schedule.conditions,
+                                   .timeout = std::chrono::seconds(schedule.seconds)})
+            : operations_.promote(schedule.candidate, {.force = schedule.force, .asks_first = !schedule.force});
     if (begun.code == AnswerCode::incomplete) {
         return; // check() runs again when the canceled recovery has ended
     }

@@ -29,10 +29,10 @@ Json node_schema();
 // Whether the caller would pass all checks of a route for operators, including that of the client certificate.
 bool is_operator(ApiServer &api, ApiCall call);
 
-// With ?keep_commits, a request that would give up commits is refused. Unlike a field of the body, an earlier release
-// ignores the parameter.
-inline bool keeps_commits(const HttpRequest &request) {
-    return request.parameter("keep_commits").value_or("false") != "false";
+// Returns true unless the request consents to a loss of commits or other data: by ?keep_commits=false, or by "force"
+// without that parameter.
+inline bool keeps_commits(const HttpRequest &request, bool force) {
+    return request.parameter("keep_commits").value_or(force ? "false" : "true") != "false";
 }
 
 inline constexpr int kMaxWaitSeconds = 3600;

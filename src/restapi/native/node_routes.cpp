@@ -239,8 +239,8 @@ Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &ca
     }
     BodyFields body(call.request);
     RequestBody request = request_for(kind, index);
-    request.asks_first = keeps_commits(call.request);
     read_fields(body, request);
+    request.asks_first = keeps_commits(call.request, request.force);
     if (auto problem = body.problem()) {
         return std::move(*problem);
     }
@@ -340,8 +340,8 @@ Reply post_node_restart(ApiServer &api, ApiCall &call) {
 Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     RequestBody request = request_for(RequestKind::promote);
-    request.asks_first = keeps_commits(call.request);
     read_promotion_fields(body, request);
+    request.asks_first = keeps_commits(call.request, request.force);
     const auto id = body.integer("node_id", 0, INT32_MAX);
     if (auto problem = body.problem()) {
         return problem;

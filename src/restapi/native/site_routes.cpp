@@ -66,7 +66,7 @@ Reply get_site(ApiServer &api, ApiCall &) {
 Reply post_site_take_over(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     RequestBody request = request_for(RequestKind::take_over, -1, body.flag("force"));
-    request.asks_first = keeps_commits(call.request);
+    request.asks_first = keeps_commits(call.request, request.force);
     if (auto problem = body.problem()) {
         return problem;
     }
@@ -79,7 +79,7 @@ Reply post_site_follow(ApiServer &api, ApiCall &call) {
     const std::string servers = body.required_text("servers");
     RequestBody request = request_for(RequestKind::follow_site, -1, body.flag("force"));
     request.terminate = body.flag("terminate");
-    request.asks_first = keeps_commits(call.request);
+    request.asks_first = keeps_commits(call.request, request.force);
     if (auto problem = body.problem()) {
         return problem;
     }

@@ -105,6 +105,7 @@ Reply promote(ApiServer &api, ApiCall &call, const LeaderChange &change, int64_t
     RequestBody request = request_for(RequestKind::promote, index_of(members, change.candidate));
     request.leader = index_of(members, change.leader);
     request.at_us = at_us;
+    request.asks_first = !change.failover;
     return api.requests().send_unchecked(
         call, request, [&api, change](ApiCall &waiting, const AnswerBody &answer) -> Reply {
             switch (answer.code) {

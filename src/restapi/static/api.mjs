@@ -4,11 +4,14 @@ const TIMEOUT_MS = 10000
 const OPERATION_POLL_MS = 250
 
 export class ApiError extends Error {
-  constructor(message, status = 0) {
+  constructor(message, status = 0, needsConsent = false) {
     super(message)
     this.status = status // 0: no answer at all
+    this.needsConsent = needsConsent // the request would lose data, and has changed nothing
   }
 }
+
+export const withConsent = (path) => `${path}?keep_commits=false`
 
 export class Api {
   #session
@@ -58,7 +61,7 @@ export class Api {
     if (answer.operation_id === undefined) return answer.message
     for (;;) {
       const operation = await this.get(`operations/${answer.operation_id}`)
-      if (operation.status === 'failed') throw new Error(operation.message)
+      if (operation.status === 'failed') throw new ApiError(operation.message, 409, operation.message.includes('the switchover would lose data'))
       if (operation.status !== 'running') return operation.message
       onProgress(operation)
       await new Promise((resolve) => setTimeout(resolve, OPERATION_POLL_MS))
@@ -93,6 +96,6 @@ export class Api {
       this.logout()
       this.onLoginNeeded(expired)
     }
-    return new ApiError(text, response.status)
+    return new ApiError(text, response.status, answer?.code === 'loses_commits')
   }
 }

@@ -1,6 +1,8 @@
 // confirmation.mjs: the dialog that asks before a session is ended or a cause of waiting is removed.
 
+import { withConsent } from './api.mjs'
 import { byId, setLines, setText } from './dom.mjs'
+import { sentence } from './format.mjs'
 
 const OUTCOME_MS = 6000 // how long the result stays on the page
 
@@ -28,7 +30,8 @@ export class Confirmation {
     setText(byId('confirmation-code'), code ?? '')
     setText(byId('confirmation-error'), '')
     this.#button.disabled = false
-    this.#dialog.showModal()
+    if (!this.#dialog.open) this.#dialog.showModal()
+    this.#dialog.querySelector('.close').focus()
   }
 
   async #run() {
@@ -37,12 +40,16 @@ export class Confirmation {
     this.#button.disabled = true
     try {
       const answer = await this.#api.send(action.method, action.path, action.body)
-      if (isShown() && action.path.endsWith('/recovery')) this.#dialog.close() // the node's card shows the progress
+      if (isShown() && action.path.includes('/recovery')) this.#dialog.close() // the node's card shows the progress
       const message = await this.#api.outcomeOf(answer, ({ phase }) => this.#showOutcome(`${action.label}: ${phase}`))
       if (isShown()) this.#dialog.close()
       this.#showOutcome(message)
       this.onChange()
     } catch (error) {
+      if (isShown() && error.needsConsent) {
+        this.ask({ ...action, path: withConsent(action.path) }, [sentence(error.message)])
+        return
+      }
       if (isShown()) {
         setText(byId('confirmation-error'), error.message)
         this.#button.disabled = false

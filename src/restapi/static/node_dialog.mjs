@@ -1,29 +1,32 @@
 // node_dialog.mjs: everything about one server, and what an operator can do with it.
 
+import { withConsent } from './api.mjs'
 import { byId, element, setAttribute, setText } from './dom.mjs'
-import { clock, count, lag, milliseconds } from './format.mjs'
+import { clock, count, lag, milliseconds, sentence } from './format.mjs'
 import { address } from './topology.mjs'
 
 const DRAIN_SECONDS = 60
 
-// What each action asks first, and how it is done. Those without a question are undone as easily.
-const ACTIONS = {
+const withoutPrimary = (node) => (node.is_primary ? ' This is the primary: all writes stop until you attach it again, and no failover begins.' : '')
+
+// What each action asks first, and its request. Those without a question are undone as easily. If the API refuses a loss, the dialog
+// asks again with the API's words.
+export const ACTIONS = {
   drain: {
-    question: (node) => `Drain ${address(node)} and detach it?`,
-    run: (api, id) => api.post(`nodes/${id}/detach`, { drain_seconds: DRAIN_SECONDS }),
+    question: (node) => `Drain ${address(node)} and detach it?${withoutPrimary(node)}`,
+    path: 'detach',
+    body: { drain_seconds: DRAIN_SECONDS },
   },
   detach: {
-    question: (node) => `Detach ${address(node)} now? Its open transactions are aborted.`,
-    run: (api, id) => api.post(`nodes/${id}/detach`, { force: true }),
+    question: (node) => `Detach ${address(node)} now? Its open transactions are aborted.${withoutPrimary(node)}`,
+    path: 'detach',
+    body: { force: true },
   },
-  attach: { run: (api, id) => api.post(`nodes/${id}/attach`) },
-  promote: {
-    question: (node) => `Make ${address(node)} the primary?`,
-    run: (api, id) => api.post(`nodes/${id}/promote`),
-  },
+  attach: { path: 'attach' },
+  promote: { question: (node) => `Make ${address(node)} the primary?`, path: 'promote' },
   recover: {
     question: (node) => `Make ${address(node)} a copy of the primary? Data that exists only on this server is lost.`,
-    run: (api, id) => api.post(`nodes/${id}/recovery`),
+    path: withConsent('recovery'),
   },
 }
 
@@ -43,7 +46,7 @@ export class NodeDialog {
   #api
   #dialog = byId('node')
   #node = null
-  #confirmed = null // what happens on "yes"
+  #confirmed = null // the request that "yes" sends
   #returnTo = null // what had the focus before the question
   #busy = false
 
@@ -56,16 +59,15 @@ export class NodeDialog {
     this.#dialog.addEventListener('close', () => (this.#node = null))
     byId('weight-form').addEventListener('submit', (event) => {
       event.preventDefault()
-      this.#run(() => this.#api.post(`nodes/${this.#node.node_id}/weight`, { weight: byId('weight').valueAsNumber }))
+      this.#run({ path: `nodes/${this.#node.node_id}/weight`, body: { weight: byId('weight').valueAsNumber } })
     })
     for (const row of this.#dialog.querySelectorAll('[data-action]')) {
       row.querySelector('button').addEventListener('click', () => this.#choose(row.dataset.action))
     }
     byId('confirm-no').addEventListener('click', () => this.#endQuestion())
     byId('confirm-yes').addEventListener('click', () => {
-      const act = this.#confirmed
       this.#endQuestion()
-      this.#run(act)
+      this.#run(this.#confirmed)
     })
   }
 
@@ -129,17 +131,17 @@ export class NodeDialog {
   }
 
   #choose(name) {
-    const { question, run } = ACTIONS[name]
-    const id = this.#node.node_id
-    const act = () => run(this.#api, id)
-    if (!question) {
-      this.#run(act)
-      return
-    }
-    this.#confirmed = act
+    const { question, path, body } = ACTIONS[name]
+    const request = { label: name[0].toUpperCase() + name.slice(1), path: `nodes/${this.#node.node_id}/${path}`, body }
+    if (question) this.#ask(question(this.#node), request)
+    else this.#run(request)
+  }
+
+  #ask(question, request) {
+    this.#confirmed = request
     this.#returnTo = document.activeElement
-    setText(byId('confirm-question'), question(this.#node))
-    setText(byId('confirm-yes'), name[0].toUpperCase() + name.slice(1))
+    setText(byId('confirm-question'), question)
+    setText(byId('confirm-yes'), request.label)
     byId('confirm').hidden = false
     byId('confirm-no').focus()
   }
@@ -149,21 +151,23 @@ export class NodeDialog {
     this.#returnTo?.focus()
   }
 
-  async #run(act) {
+  async #run(request) {
     // The dialog may be closed meanwhile, and opened for another server.
     const id = this.#node.node_id
     const say = (text, failed) => this.#node?.node_id === id && this.#say(text, failed)
     this.#busy = true
     this.#allow()
     say('')
+    let loss = null
     try {
-      say(await this.#api.outcomeOf(await act(), ({ percent, phase }) => {
+      say(await this.#api.outcomeOf(await this.#api.post(request.path, request.body), ({ percent, phase }) => {
         byId('node-progress').hidden = false
         byId('node-progress').value = percent
         say(phase)
       }))
     } catch (error) {
-      say(error.message, true)
+      if (error.needsConsent) loss = sentence(error.message)
+      say(loss ? '' : error.message, !loss)
     } finally {
       this.#busy = false
       byId('node-progress').hidden = true
@@ -171,6 +175,7 @@ export class NodeDialog {
       if (this.#node && document.activeElement === document.body) this.#dialog.querySelector('.close').focus()
       this.onChange()
     }
+    if (loss && this.#node?.node_id === id) this.#ask(`${loss} ${request.label} nevertheless?`, { ...request, path: withConsent(request.path) })
   }
 
   #say(text, failed = false) {

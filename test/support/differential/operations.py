@@ -48,7 +48,7 @@ class Operations:
         self._standbys.happen("resume")
         unreplicated = {dbname: self._unreplicated(dbname) for dbname in self._dbnames}
         successor, number = cluster.nodes.index(cluster.standbys[1]), len(outcomes(balancer, "switchover")) + 1
-        await_condition(lambda: balancer.command("ctl", "promote", str(successor)).returncode == 0, 20, "the switchover begins")
+        await_condition(lambda: balancer.command("ctl", "promote", str(successor), "--yes").returncode == 0, 20, "the switchover begins")
         assert await_outcome(balancer, "switchover", number).startswith("succeeded") and primary_of(balancer) == successor
         cluster.primary, cluster.standbys[1] = cluster.standbys[1], cluster.primary
         await_condition(lambda: sorted(states(balancer)) == ["up, primary", "up, standby", "up, standby"], 30, "all nodes are up")

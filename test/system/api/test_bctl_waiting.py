@@ -41,7 +41,7 @@ def test_progress_in_a_pipe_is_a_line_for_each_phase(bctl):
         done = bctl("-p", api.port, "nodes", "promote", 1, "--force")
     assert (done.code, done.out) == (DONE, "it is\n")
     assert done.err == "holding new transactions\npromoting\n"
-    assert (api.requests[0].path, json.loads(api.requests[0].body)) == ("/api/v1/nodes/1/promote", {"force": True})
+    assert (api.requests[0].path, json.loads(api.requests[0].body)) == ("/api/v1/nodes/1/promote?keep_commits=false", {"force": True})
 
 
 def test_progress_on_a_terminal_is_one_line(bctl):
@@ -103,7 +103,7 @@ def test_values_reach_the_api_as_they_were_written(bctl):
         sent = [
             (("nodes", "weight", 1, 2.5), "POST", "/api/v1/nodes/1/weight", {"weight": 2.5}),
             (("nodes", "detach", 1, "--seconds=3"), "POST", "/api/v1/nodes/1/detach", {"force": False, "drain_seconds": 3}),
-            (("nodes", "attach", "a/../b"), "POST", "/api/v1/nodes/a%2F..%2Fb/attach", {"force": False}),
+            (("nodes", "attach", "a/../b"), "POST", "/api/v1/nodes/a%2F..%2Fb/attach?keep_commits=true", {"force": False}),
             (("config", "set", "pool_mode", "é\"'"), "PATCH", "/api/v1/config", {"pool_mode": "é\"'"}),
             (("config", "set", "--reset", "pool_mode"), "PATCH", "/api/v1/config", {"pool_mode": None}),
             (("stop", "--mode=fast"), "POST", "/api/v1/control/stop", {"mode": "fast"}),

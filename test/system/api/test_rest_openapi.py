@@ -151,7 +151,8 @@ def test_200(description, moving, managed):
     await_condition(lambda: rest.get(API + "/health/primary").status == 503, 20, "the primary is lost")
     successor = do("POST", "/failover/promote", {"force": True, "node_id": 2}, query="?wait=60")["new_primary"]
     assert successor == 2
-    recovered = do("POST", "/nodes/{id}/recovery", id=1, query="?wait=60")
+    assert rest.post(API + "/nodes/1/recovery").json["code"] == "loses_commits"
+    recovered = do("POST", "/nodes/{id}/recovery", id=1, query="?wait=60&keep_commits=false")
     assert recovered["node_id"] == 1 and recovered["operation"]["status"] == "succeeded"
     moving.await_roles("standby", "standby", "primary")
 

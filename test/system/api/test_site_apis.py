@@ -89,7 +89,7 @@ def test_bctl_shows_the_site_and_asks_before_a_takeover(sites, tmp_path):
     await_condition(lambda: helios.get("/health/ready").status == 503, 20, "both nodes lag too far")
     assert all("standby_cluster_max_lag" in node["last_error"] and not node["healthy"] for node in helios.get("/nodes").json)
     assert not any(node["serves_reads"] for node in rest.get("/api/v1/site").json["nodes"])
-    assert rest.post("/api/v1/site/take-over?keep_commits=true").json["code"] == "loses_commits"
+    assert rest.post("/api/v1/site/take-over").json["code"] == "loses_commits"
     declined = bctl.on_terminal("site", "take-over", answers=(("[y/N]", "n\n"),))
     assert declined.code == CONFLICT and "WAL" in declined.text and "primary" not in sites.b.roles(), declined
     assert bctl.on_terminal("site", "take-over", answers=(("[y/N]", "y\n"),)).code == 0
@@ -102,7 +102,7 @@ def test_bctl_shows_the_site_and_asks_before_a_takeover(sites, tmp_path):
     sites.link.mend()
     require_logins(sites.a)
     old = CheckedClient(sites.a.balancer.rest_port, Description(sites.b.rest), headers=bearer(token()))
-    assert old.post("/api/v1/site/follow?keep_commits=true", {"servers": sites.b.address}).status == 409
-    followed = old.post("/api/v1/site/follow?wait=120", {"servers": sites.b.address}, timeout=120)
+    assert old.post("/api/v1/site/follow", {"servers": sites.b.address}).status == 409
+    followed = old.post("/api/v1/site/follow?wait=120&keep_commits=false", {"servers": sites.b.address}, timeout=120)
     assert followed.status == 200 and followed.json["operation"]["type"] == "follow", followed.text
     sites.a.await_roles("standby", "standby")

@@ -340,7 +340,7 @@ class Play:
 
     def recover(self) -> None:
         node = self.pick([node for node in NODES if node not in self.members()])
-        operation = self.operate(f"/api/v1/nodes/{node}/recovery")
+        operation = self.operate(f"/api/v1/nodes/{node}/recovery?keep_commits=false")
         assert operation["status"] == "succeeded", operation
         await_condition(lambda: node in self.followers(), 20, "the recovered server follows")
 

@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from support import processes
+from support.inspection import ctl, time_after_commands
 from support.moving_cluster import (
     await_obstacle,
     await_outcome,
@@ -25,6 +26,7 @@ from support.moving_cluster import (
     writes,
 )
 from support.paths import postgres_major, postgres_program
+from support.ports import free_port
 from support.rest_client import RestClient
 from support.server_settings import configure_all
 from support.waiting import await_condition
@@ -352,18 +354,27 @@ def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
     await_condition(lambda: "unlogged tables in these databases: template1" in balancer.log_text(), 30, "it is asked again")
 
 
-def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
+def test_what_a_switchover_leaves_behind_is_named_and_needs_consent(moving, guard):
     configure_all([moving.primary], synchronous_standby_names="server2")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
     moving.primary.query("CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
-    balancer = guard(switchover_via_sql="on")
+    balancer = guard(switchover_via_sql="on", rest_api_patroni_port=(patroni_port := free_port()))
     warnings = ["would be asynchronous", "would be missing: consumer", "unlogged tables in these databases: template1"]
     for words in warnings:
         assert await_forecast(balancer, "remarks", words)["ready"]
     await_health(balancer, "ok")
-    assert switch_over(balancer, 1).startswith("succeeded")
+    refused = switch_over(balancer, 1)
+    assert refused.startswith("failed") and all(words in refused for words in ["--yes", *warnings[1:]]), refused
+    due = time_after_commands(balancer, 1)
+    ctl(balancer, "promote", "1", "--at", due.isoformat())
+    assert "would lose data" in await_outcome(balancer, "switchover", 2)
+    patroni = RestClient(patroni_port).post("/switchover", {"leader": RestClient(patroni_port).get("/cluster").json["members"][0]["name"]})
+    assert patroni.status == 503 and "would lose data" in patroni.text
+    assert moving.roles() == ["primary", "standby", "standby"]
+    ctl(balancer, "promote", "1", "--yes")
+    assert await_outcome(balancer, "switchover", 4).startswith("succeeded")
     log = balancer.log_text()
-    during = log[log.index("switchover begins") : log.index("switchover succeeded")]
+    during = log[log.rindex("switchover begins") : log.index("switchover succeeded")]
     assert [words for words in warnings if words not in during] == []
 
 

@@ -77,17 +77,20 @@ def test_the_primary_is_handed_over_only_at_a_shutdown_and_returns_as_a_standby(
     assert moving.await_same_rows("ledger") > 0 and not any(outcomes(one, "recovery") for one in group)
 
 
-def test_the_primary_stays_if_a_logical_slot_would_be_lost_or_no_standby_runs(moving, members, hand_over):
+def test_the_primary_stays_if_data_would_be_lost_or_no_standby_runs(moving, members, hand_over):
     primary = moving.primary
     primary.set(wal_level="logical")
     primary.restart()
     moving.await_roles("primary", "standby", "standby")
     primary.query("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')")
     group = members()
-    await_condition(lambda: all("slots would be missing" in one.log_text() for one in group), 30, "the slot is known")
     assert "slots would be missing: orders" in hand_over(group[0]).stdout and "orders" in slots(primary)
 
     primary.query("SELECT pg_drop_replication_slot('orders')")
+    primary.query("CREATE UNLOGGED TABLE cache AS SELECT 1")
+    skipped = hand_over(group[0])
+    assert skipped.returncode == 0 and "is not handed over" in skipped.stdout and "unlogged tables" in skipped.stdout
+    primary.query("DROP TABLE cache")
     for standby in moving.standbys:
         standby.stop()
     await_condition(lambda: "no standby can be promoted" in hand_over(group[0]).stderr, 30, "the switchover fails")

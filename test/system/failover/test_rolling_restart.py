@@ -104,10 +104,18 @@ def test_a_logical_slot_keeps_the_primary_in_place(moving, guard, settings, rest
     assert moving.roles() == ["primary", "standby", "standby"] and "orders" in slots(moving.primary)
 
     bctl = Bctl(tmp_path, "-p", balancer.rest_port)
-    declined = bctl.on_terminal("switchover", answers=(("[y/N]", "n\n"),))
-    assert "slots would be missing: orders" in declined.text and not outcomes(balancer, "switchover")
-    done = bctl("switchover")
+    for refused in bctl.on_terminal("switchover"), bctl("switchover"):
+        assert refused.code != DONE and "slots would be missing: orders" in refused.out + refused.err
+    done = bctl("switchover", "--yes")
     assert done.code == DONE and "slots would be missing: orders" in done.out
+
+
+def test_an_unlogged_table_keeps_the_primary_in_place(moving, guard, settings, restart_all):
+    balancer = guard(**settings)
+    await_writes(balancer)
+    moving.primary.query("CREATE UNLOGGED TABLE cache AS SELECT generate_series(1, 1000)")
+    assert "empties the unlogged tables" in restart_all(balancer).err
+    assert balancer.query("SELECT count(*) FROM cache", user="postgres", dbname="postgres") == [(1000,)]
 
 
 def test_a_single_server_restarts_once_its_old_transaction_is_ended(guard, settings, restart_all):

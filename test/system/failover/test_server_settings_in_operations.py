@@ -27,8 +27,8 @@ def by_command(cluster) -> dict:
     return {"demote_command": f"{sample('demote_command')} %a %h %D"} | data_directories(cluster)
 
 
-def switch_to(balancer, node: int, number: int = 1) -> str:
-    await_condition(lambda: balancer.command("ctl", "promote", str(node)).returncode == 0, 20, "the switchover begins")
+def switch_to(balancer, node: int, number: int = 1, *options: str) -> str:
+    await_condition(lambda: balancer.command("ctl", "promote", str(node), *options).returncode == 0, 20, "the switchover begins")
     return await_outcome(balancer, "switchover", number)
 
 
@@ -184,7 +184,7 @@ def test_a_failover_slot_moves_with_the_primary_and_back(synchronised, guard, me
     first.query("SELECT pg_create_logical_replication_slot('local', 'test_decoding')")
     balancer = guard(**(by_command(synchronised) if means == "by command" else {"switchover_via_sql": "on"}))
     assert writes(balancer) and consume(first) == 1
-    assert switch_to(balancer, 1).startswith("succeeded")
+    assert switch_to(balancer, 1, 1, "--yes").startswith("succeeded")
     assert consume(second) == 0
     await_copy(second, first)
     second.query("INSERT INTO written SELECT generate_series(1, 100)")

@@ -122,7 +122,7 @@ def test_wal_receivers_that_do_not_confirm_do_not_delay_the_operation(moving, gu
         with processes.stopped(worker_process(moving.nodes[2], "walreceiver")):
             balancer.query("INSERT INTO written VALUES (7)", dbname="postgres")
             await_condition(lambda: any(b"n[integer]:7" in change for change in list(changes)))
-            kind = begin(balancer, operation)
+            kind = begin(balancer, operation, *[] if operation == "restart" else ["--yes"])
             await_condition(lambda: primary.log_text().count("database system is shut down"), 30)
         assert_brief(balancer, kind, limit)
     assert writes(balancer)

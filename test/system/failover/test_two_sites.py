@@ -233,7 +233,16 @@ def test_sites_with_different_settings_swap(sites):
 
 def test_a_swap_serves_reads_although_a_server_of_the_other_site_is_down(sites):
     a, b = sites.a, sites.b
+    a.nodes[0].query("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')")
+    a.nodes[0].query("CREATE UNLOGGED TABLE cache (n int)")
     sites.start()
+
+    def names_the_losses() -> bool:
+        unasked = a.bctl("site", "follow", b.address)
+        assert unasked.code != 0 and all(words in unasked.err for words in ("slots: orders", "unlogged tables", "--yes")), unasked
+        return True
+
+    await_condition(names_the_losses, 30)
     end(b.nodes[1])
     run(a, "site", "follow", b.address)
     await_condition(lambda: a.rest.get("/api/v1/site").json["other_site"]["state"] == "no_primary", 30)

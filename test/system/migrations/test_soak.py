@@ -128,7 +128,7 @@ class Site:
     def fail_over_and_recover(self, balancer):
         end(self.cluster.nodes[self.primary])
         self.peers.wait_for(lambda: primary_of(balancer) not in (None, self.primary), 60, "a standby is promoted")
-        self.operate(balancer, f"/api/v1/nodes/{self.primary}/recovery")
+        self.operate(balancer, f"/api/v1/nodes/{self.primary}/recovery?keep_commits=false")
 
 
 # The errors that each disturbance may cause.

@@ -4,7 +4,7 @@ import test from 'node:test'
 
 import { describe } from '../../../../src/restapi/static/events.mjs'
 import { failoverNotice } from '../../../../src/restapi/static/failover.mjs'
-import { possibleActions } from '../../../../src/restapi/static/node_dialog.mjs'
+import { ACTIONS, possibleActions } from '../../../../src/restapi/static/node_dialog.mjs'
 import { details, summary } from '../../../../src/restapi/static/forecast.mjs'
 import { marksOf, merge } from '../../../../src/restapi/static/history.mjs'
 import { connectionStates, poolCells } from '../../../../src/restapi/static/pool.mjs'
@@ -63,6 +63,27 @@ test('lost commits are to be saved before the recovery', () => {
   const nothing = 'nothing is lost up to the last check of the old primary, but later commits may be missing'
   for (const reason of [nothing, '0 bytes of WAL are lost', 'the node has every synchronous commit; 80 bytes of WAL are lost']) {
     assert.deepEqual([notice(reason).loss, notice(reason).action.label], ['', 'Recover node 0'])
+  }
+})
+
+test('lost commits are told through later switchovers, and with what the recovery has found', () => {
+  const timestamp = '2030-01-01T00:00:00Z'
+  const events = (reason) => [{ id: 5, type: 'failover', reason, old_primary: 0, new_primary: 1, timestamp }]
+  const switchover = { id: 9, type: 'switchover', reason: 'succeeded', old_primary: 1, new_primary: 2, timestamp }
+  const nodes = (status, primary) => [{ node_id: 0, status, former_primary: status !== 'up' }, { node_id: primary, is_primary: true }]
+  const later = (reason, status) => failoverNotice([...events(reason), switchover], nodes(status, 2), [], new Date(timestamp))
+  assert.equal(later('211160 bytes of WAL are lost', 'down').command, 'bctl nodes detach 0')
+  assert.equal(later('211160 bytes of WAL are lost', 'up'), null)
+  assert.equal(later('0 bytes of WAL are lost', 'down'), null)
+  const recovered = (commits) => failoverNotice(events('0 bytes of WAL are lost'), nodes('up', 1), [{ type: 'recovery', node_id: 0, status: 'succeeded',
+    end_time: timestamp, message: `it streams; warning: only this server has 9000 bytes of WAL with ${commits}; saved in /wal` }], new Date(timestamp))
+  assert.equal(recovered('3 commits').loss, 'Commits were lost: only node 0 had 9000 bytes of WAL with 3 commits; saved in /wal.')
+  assert.equal(recovered('0 commits').loss, '')
+})
+
+test('taking the primary out says that writes stop', () => {
+  for (const { question } of [ACTIONS.drain, ACTIONS.detach]) {
+    assert.deepEqual([true, false].map((primary) => question({ is_primary: primary }).includes('all writes stop')), [true, false])
   }
 })
 
