@@ -339,7 +339,10 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         return with_work_dir_hint(system_error("could not create work_dir", config.work_dir), config);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
-        return system_error("could not open the log file", log.file);
+        const Error error = system_error("could not open the log file", log.file);
+        return log.file.starts_with(config.work_dir + "/") && !config.work_dir.empty()
+                   ? with_work_dir_hint(error, config)
+                   : error;
     }
     for (const ConfigProblem &warning : warnings) {
         log_at(LogLevel::warning, "{}", to_string(warning));

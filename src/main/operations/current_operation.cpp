@@ -62,7 +62,7 @@ CurrentOperation::CurrentOperation(Parts parts, OnEnd on_end)
 
 std::string CurrentOperation::why_refused(OperationKind kind, int node, const OperationOptions &options) const {
     if (parts_.nodes.lineage().is_lost) {
-        return shared_.state_file_problem() + "; \"pgbalancer check\" says what to do";
+        return shared_.state_file_problem() + "; follow \"pgbalancer check\", and then restart pgbalancer";
     }
     // Only an agreed promise names its operation. Otherwise the running operation is the better answer.
     if (std::string why = why_promise_forbids(promotion(), kind, parts_.nodes.id(node));

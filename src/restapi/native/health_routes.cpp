@@ -65,7 +65,7 @@ std::vector<std::string> own_problems(const SharedState &shared) {
         problems.push_back(fmt::format("the state cannot be stored in work_dir: {}", error));
     }
     if (const std::string problem = shared.state_file_problem(); !problem.empty()) {
-        problems.push_back(problem + "; \"pgbalancer check\" says what to do");
+        problems.push_back(problem + "; follow \"pgbalancer check\", and then restart pgbalancer");
     }
     return problems;
 }
