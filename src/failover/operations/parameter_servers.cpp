@@ -248,11 +248,11 @@ Status ParameterServers::try_value(const std::string &name, const ServerValue &v
     if (!written && !written.error().sqlstate.empty()) {
         return written;
     }
-    if (!(written && write(primary, name, former)) && !take_back(name, former, session->front())) {
-        left_entry_ =
-            fmt::format("{} stopped answering while it checked {}, and its postgresql.auto.conf may have kept "
-                        "the new value. Set or reset the parameter again when the server answers",
-                        op_.name(primary_), name);
+    const Status restored = written ? write(primary, name, former) : written;
+    if (!restored && !(restored.error().sqlstate.empty() && take_back(name, former, session->front()))) {
+        left_entry_ = fmt::format(
+            "{} may have kept the new value of {} in its postgresql.auto.conf: {}. Set or reset the parameter again",
+            op_.name(primary_), name, restored.error().message);
         log_at(LogLevel::warning, "{}", left_entry_);
         return Error{left_entry_};
     }

@@ -52,7 +52,7 @@ class ParameterServers {
     // Has PostgreSQL check the value: writes the entry on the primary, and puts the former entry back at once. Call it
     // only without an obstacle(). The error has PostgreSQL's message.
     Status try_value(const std::string &name, const ServerValue &value);
-    // Says which entry try_value() may have left on the primary, because that has stopped answering. Usually empty.
+    // Says which entry try_value() could not take back on the primary, and why. Usually empty.
     const std::string &left_entry() const { return left_entry_; }
     // Calls check_value_on() for every server.
     Status check_value(std::string_view name, const ServerParameters &values) const;
