@@ -589,7 +589,7 @@ constexpr const char *kKeepsData = "Overwrites no data.";
 constexpr const char *kMayRollBack = "Overwrites no data, but can roll back open transactions.";
 constexpr const char *kReplacesSetting = "Overwrites a value that was set earlier, but no data.";
 constexpr const char *kMayLoseCommits =
-    "CAN LOSE DATA if the primary is down, or with --force: commits that the standby lacks are given up.";
+    "CAN LOSE DATA with --yes or --force: commits, unlogged rows and logical slots that the standby lacks.";
 
 } // namespace
 

@@ -453,7 +453,7 @@ class SuccessorChoice {
         } else if (careful && !rules_.needs_proof && chosen.facts->missed_wal && rules_.wanted < 0 &&
                    chosen.received_lsn < last_record_end(rules_.accepted)) {
             result_.obstacle = fmt::format("{} was down while the primary wrote, and lacks {} bytes of its WAL; to "
-                                           "accept their loss, run bctl nodes promote {}",
+                                           "accept their loss, run bctl nodes promote {} --yes",
                                            name, missing, chosen.facts->id);
         } else {
             result_.successor = chosen.facts->node;

@@ -128,7 +128,8 @@ class Switchover {
         if (losses.empty() || !op_.keeps_data) {
             return Ok{};
         }
-        return make_error("{}{}{}", kNeedsConsent, op_.hands_over ? "" : ", which needs consent (bctl: --yes)", losses);
+        return make_error("{}{}{}", kNeedsConsent,
+                          op_.hands_over ? "" : ", which needs consent (bctl: --yes, or --force with --at)", losses);
     }
 
     // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.

@@ -285,6 +285,21 @@ def test_the_first_screen_leads_from_a_failover_to_the_recovery(moving, guard, s
     assert not page.find("#failover").is_displayed()
 
 
+def test_a_promotion_that_would_lose_data_asks_again(moving, guard, stack):
+    moving.primary.query("CREATE UNLOGGED TABLE cache AS SELECT 1")
+    balancer = guard(switchover_via_sql="on")
+    await_successor(balancer, 1)
+    page = stack.enter_context(contextlib.closing(browser.Browser(f"http://127.0.0.1:{balancer.rest_port}/")))
+    page.await_text('[data-node="2"] h3', "Node 2")
+    page.find('[data-node="1"] button').click()
+    page.find('[data-action="promote"] button').click()
+    page.find("#confirm-yes").click()
+    assert "Promote nevertheless?" in page.await_text("#confirm-question", "empties the unlogged tables", 60)
+    assert moving.roles() == ["primary", "standby", "standby"]
+    page.find("#confirm-yes").click()
+    moving.await_roles("standby", "primary", "standby", deadline=60)
+
+
 def test_the_banner_and_the_chart_show_problems_while_the_pool_has_room(start, open_page, stack):
     balancer = start()
     page = open_page("operator", balancer)

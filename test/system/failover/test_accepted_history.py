@@ -504,7 +504,8 @@ def test_a_standby_that_was_down_while_the_primary_wrote_is_promoted_only_on_req
     await_log(balancers, "was down while the primary wrote")
     assert role_of(away) == "lost"
 
-    await_condition(lambda: balancers[0].command("ctl", "promote", "2", "--wait", "20").returncode == 0, 20, "it is promoted")
+    await_condition(lambda: "To accept that, add --yes" in balancers[0].command("ctl", "promote", "2").stderr, 20, "it needs consent")
+    await_condition(lambda: balancers[0].command("ctl", "promote", "2", "--yes", "--wait", "20").returncode == 0, 20, "it is promoted")
     outcome = next(outcome for balancer in balancers for outcome in outcomes(balancer, "failover") if outcome.startswith("succeeded"))
     assert int(outcome.split(" bytes of WAL are lost")[0].split()[-1]) > 50000
 

@@ -188,7 +188,7 @@ def test_a_diverged_standby_is_recovered(moving, guard):
     end(old, signal.SIGKILL)
     for standby in moving.standbys:
         standby.start()
-    await_condition(lambda: balancer.command("ctl", "promote", "1", "--wait", "20").returncode == 0, 20, "a standby is promoted")
+    await_condition(lambda: balancer.command("ctl", "promote", "1", "--yes", "--wait", "20").returncode == 0, 20, "a standby is promoted")
     await_writes(balancer)
     (old.data / "standby.signal").touch()
     old.start()

@@ -70,7 +70,7 @@ def with_new_primary(moving, guard):
     ctl(balancer, "maintenance", "on")
     end(moving.nodes[0], signal.SIGKILL)
     await_withheld(balancer)
-    ctl(balancer, "promote", "1")
+    ctl(balancer, "promote", "1", "--yes")
     return balancer
 
 

@@ -190,7 +190,7 @@ def test_nothing_is_promoted_while_the_state_file_is_unreadable(moving, guard):
     assert "failover begins" not in balancer.log_text() and role_of(moving.nodes[1]) != "primary"
     restart([balancer], state.unlink)
     await_states([balancer], "down", "up", "up")
-    ctl(balancer, "promote", "1")
+    ctl(balancer, "promote", "1", "--yes")
     await_writes(balancer)
     assert await_outcome(balancer, "failover").startswith("succeeded") and len(outcomes(balancer, "failover")) == 1
     assert state.exists() and balancer.command("check").returncode == 0

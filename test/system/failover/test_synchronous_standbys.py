@@ -63,7 +63,7 @@ def test_the_refusal_says_how_to_promote_by_hand(moving, guard):
     await_obstacle(balancer, "commits would wait")
     end(moving.primary, signal.SIGKILL)
     assert "run bctl nodes promote 1)" in await_outcome(balancer, "failover", 2)
-    promoted = balancer.command("ctl", "promote", "1", "--wait", "30")
+    promoted = balancer.command("ctl", "promote", "1", "--yes", "--wait", "30")
     assert promoted.returncode == 0 and "commits would wait" in promoted.stdout, promoted.stderr
     configure_all([moving.nodes[1]], synchronous_standby_names="")
     await_writes(balancer)
