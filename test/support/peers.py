@@ -53,7 +53,8 @@ class Peers:
         return all(sum(peer["votes"] for peer in _watchdog(balancer)["nodes"]) == len(self.balancers) for balancer in self.balancers)
 
     def stop(self) -> None:
-        for balancer in self.balancers:
+        for number, balancer in enumerate(self.balancers):
+            print(f"--- pgbalancer {number}\n{balancer.log_text()[-3000:]}")  # shown if the test has failed
             balancer.stop()
 
     def wait_for(self, condition: Callable[[], Any], deadline: float, what: str) -> Any:

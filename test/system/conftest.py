@@ -451,8 +451,6 @@ def guards(session_directory, moving, guard):
 
     yield make
     for peers in made:
-        for balancer in peers.balancers:
-            print(balancer.log_text()[-3000:])  # shown if the test has failed
         peers.stop()
 
 

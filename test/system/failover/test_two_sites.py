@@ -95,7 +95,8 @@ def test_a_cut_link_promotes_nothing_and_a_lost_leader_is_replaced(sites):
         await_commits(writers)
     sites.cluster.await_same_rows("ledger")
     writers.check_books(b.nodes[1])
-    assert a.roles() + b.roles() == ["primary", "standby", "standby", "standby"]
+    a.await_roles("primary", "standby")
+    b.await_roles("standby", "standby")  # a WAL receiver restarts when it gets its slot
 
 
 def test_a_failover_at_the_other_site_is_followed(sites):

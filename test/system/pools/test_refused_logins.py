@@ -33,7 +33,8 @@ def test_a_standby_is_avoided_and_ends_what_it_has_begun(moving, guard, limit):
         os.kill(postmaster, signal.SIGSTOP)
         try:
             began = time.monotonic()
-            with balancer.connect(dbname="postgres", user="postgres", connect_timeout=50) as new:  # who has no connection there yet
+            # This role has no connection there yet. `postgres` may have one, from the wait for pgbalancer's start.
+            with balancer.connect(dbname="postgres", user="other", connect_timeout=50) as new:
                 assert new.execute(ON_STANDBY).fetchone() == (False,)
                 assert time.monotonic() - began < limit  # not connect_timeout
             assert status_of(balancer, 1) == "quarantined"
