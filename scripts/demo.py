@@ -16,6 +16,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import urllib.request
 from pathlib import Path
 
@@ -354,7 +355,18 @@ def await_operation(kind: str) -> None:
 
 
 def show_failover(client: Login) -> None:
-    step("The primary is killed: a standby is promoted, and clients wait for it")
+    step("The primary is killed while a client writes: a standby is promoted, and no commit is lost")
+    acknowledged: list[str] = []
+    stopping = threading.Event()
+
+    def write() -> None:
+        while not stopping.is_set():
+            done = client.run("psql", "-XAtqc", "INSERT INTO visits DEFAULT VALUES RETURNING id", capture_output=True)
+            acknowledged.extend(done.stdout.split() if done.returncode == 0 else [])
+
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    await_condition(lambda: len(acknowledged) >= 50, 60, "the client writes")
     pid = int((data_directory("primary") / "postmaster.pid").read_text().split()[0])
     say(f"$ kill -9 {pid}")
     os.kill(pid, signal.SIGKILL)
@@ -362,6 +374,12 @@ def show_failover(client: Login) -> None:
     await_condition(lambda: client.values("SHOW POOL_NODES")[0].split("|")[3] != "up", 20, "pgbalancer notices the crash")
     client.show("INSERT INTO visits DEFAULT VALUES RETURNING id, current_setting('cluster_name') AS server")
     await_operation("failover")
+    stopping.set()
+    writer.join()
+    lost = set(acknowledged) - set(client.values("SELECT id FROM visits"))
+    say(f"The writing client was told of {len(acknowledged)} commits. Missing on the new primary: {len(lost)}.\n")
+    if lost:
+        raise DemoError("commits were lost")
     say("The old primary becomes a standby of the new one:")
     bctl("nodes", "recover", "0")
     bctl("nodes")

@@ -408,10 +408,10 @@ bool InitCommand::wants_commands() const {
 }
 
 // A new installation gets auto_recovery as soon as the installed command works, which may be in a later run. Its file
-// has auto_recovery_lossless from the first run.
+// has failover_require_writable from the first run.
 bool InitCommand::wants_auto_recovery() const {
     const Config &before = existing_.config;
-    return (before.backends.empty() || before.auto_recovery_lossless) &&
+    return (before.backends.empty() || before.failover_require_writable) && before.auto_recovery_lossless &&
            (!existing_.sets("recovery_command") || (has_checked_ && runs_server_command(before.recovery_command))) &&
            (prevented_ & kHindersRecovery) == 0;
 }
@@ -439,7 +439,7 @@ std::vector<ConfigSection> InitCommand::sections() const {
         }
     }
     if (existing_.config.backends.empty() && manages_servers(existing_, cluster_.manager)) { // a new installation
-        std::ranges::move(draft_failover(), std::back_inserter(sections));
+        sections.push_back(draft_failover());
     }
     if (existing_.config.backends.empty()) {
         sections.push_back(draft_sequences());
@@ -672,9 +672,6 @@ void InitCommand::report_failover() {
         report_.add_done("Failover", "on. To turn it off, run this command again with --no-failover.");
         for (const std::string &sentence : automatic_actions(config_)) {
             report_.add_done("", sentence);
-        }
-        if (config_.synchronous_mode == SynchronousMode::off) {
-            report_.add_done("", "To lose no commit in a failover, run this command again with --synchronous.");
         }
         if (!config_.use_slots) {
             report_.add_done("", "To keep WAL for a standby that is away, run it again with --use-slots.");

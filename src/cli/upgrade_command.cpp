@@ -2,6 +2,7 @@
 // and the check that the next program then runs for that supervisor.
 #include "cli/commands.h"
 #include "common/version.h"
+#include "failover/commit_holders.h"
 #include "main/address/virtual_address.h"
 #include "main/requests/control_socket.h"
 #include "main/service.h"
@@ -57,6 +58,32 @@ int follow_upgrade(const Config &config, Result<AnswerBody> answer) {
     return 0;
 }
 
+// A default whose change a running service would feel. The package upgrades without a person, so a person must choose.
+struct ChangedDefault {
+    uint32_t edition; // the first kDefaultsEdition with the new default
+    const char *parameter;
+    bool (*matters)(const Config &config);
+    const char *choice;
+};
+
+constexpr ChangedDefault kChangedDefaults[] = {
+    {1, "synchronous_mode",
+     [](const Config &config) { return wanted_synchronous_mode(config) != SynchronousMode::off; },
+     "write \"synchronous_mode = auto\" to let commits wait for a standby, so that no failover loses one, or "
+     "\"synchronous_mode = off\" to go on as before"},
+};
+
+Status check_changed_defaults(const ConfigLoad &load, const Inheritance &inheritance) {
+    for (const ChangedDefault &changed : kChangedDefaults) {
+        if (inheritance.former_edition < changed.edition && load.sources.of(changed.parameter).place.empty() &&
+            changed.matters(*load.config)) {
+            return make_error("the default of {} has changed: {}; then run \"pgbalancer upgrade\"", changed.parameter,
+                              changed.choice);
+        }
+    }
+    return Ok{};
+}
+
 } // namespace
 
 int run_upgrade(const CommandLine &line) {
@@ -103,8 +130,10 @@ int run_check_upgrade(const CommandLine &line) {
     if (!succeeded(read_inheritance(inheritance))) {
         return kExitFailed;
     }
-    auto config = load_configuration(line).config;
-    if (!config || !succeeded(apply_inheritance(*config, inheritance)) || !succeeded(raise_descriptor_limit(*config)) ||
+    ConfigLoad load = load_configuration(line);
+    std::optional<Config> &config = load.config;
+    if (!config || !succeeded(check_changed_defaults(load, inheritance)) ||
+        !succeeded(apply_inheritance(*config, inheritance)) || !succeeded(raise_descriptor_limit(*config)) ||
         !succeeded(check_virtual_address(*config))) {
         return kExitFailed;
     }

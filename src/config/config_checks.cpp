@@ -228,7 +228,7 @@ void check_standby_cluster(const ConfigCheck &check) {
 
 void check_synchronous_mode(const ConfigCheck &check) {
     const Config &config = check.config;
-    if (config.synchronous_mode == SynchronousMode::off) {
+    if (config.synchronous_mode == SynchronousMode::off || config.synchronous_mode == SynchronousMode::automatic) {
         return;
     }
     if (uses_discovery(check)) {

@@ -99,11 +99,9 @@ constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::s
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
 
-constexpr EnumWord kSynchronousModes[] = {{"off", SynchronousMode::off},
-                                          {"on", SynchronousMode::on},
-                                          {"strict", SynchronousMode::strict},
-                                          {"false", SynchronousMode::off},
-                                          {"true", SynchronousMode::on}};
+constexpr EnumWord kSynchronousModes[] = {{"auto", SynchronousMode::automatic}, {"off", SynchronousMode::off},
+                                          {"on", SynchronousMode::on},          {"strict", SynchronousMode::strict},
+                                          {"false", SynchronousMode::off},      {"true", SynchronousMode::on}};
 
 // The synonyms are those of a boolean.
 constexpr EnumWord kSequencePins[] = {
@@ -854,7 +852,7 @@ constexpr Parameter kTable[] = {
      "value longer than crash recovery takes."},
     {"shutdown_grace", failover, seconds(&Config::shutdown_grace, 0ms, 24h), kReload,
      "How long pgbalancer waits for a primary that was shut down cleanly, as by a package update.",
-     "Clients wait meanwhile, so keep it below failover_hold_timeout. 0 treats a shutdown like a crash. pgbalancer init writes 30s."},
+     "Clients wait meanwhile, so keep it below failover_hold_timeout. 0 treats a shutdown like a crash."},
     {"failover_hold_timeout", failover, seconds(&Config::failover_hold_timeout, 0ms, kLongest), kReload,
      "How long a client waits for a primary before it gets an error.",
      "0 means no limit."},
@@ -866,17 +864,19 @@ constexpr Parameter kTable[] = {
      "If a client's data would exceed the limit, that client gets an error. 0 means no limit."},
     {"failover_require_lag_below", failover, BytesType{&Config::failover_require_lag_below}, kReload,
      "Refuses a failover that would lose more than this amount of WAL.",
-     "0 means no limit. A forced promotion ignores the limit."},
+     "0 means no limit. A forced promotion ignores the limit, and so does one that synchronous_mode has proven to lose no commit."},
     {"synchronous_mode", failover, choice<&Config::synchronous_mode>(kSynchronousModes), kReload,
      "Lets pgbalancer manage synchronous_standby_names, so that no automatic failover loses an acknowledged commit.",
      "With on, the primary commits alone while it has no standby, and no automatic failover is possible then. With strict, "
-     "commits wait for a standby. See DATA_LOSS.md."},
+     "commits wait for a standby. auto means on wherever pgbalancer may promote a standby, but yields to a list of your own and to "
+     "another pgbalancer. With off, a failover can lose commits. See DATA_LOSS.md."},
     {"synchronous_node_count", failover, IntType{&Config::synchronous_node_count, 1, 15}, kReload,
      "Number of standbys that confirm each commit with synchronous_mode.",
      "If fewer standbys are available, commits wait only for those."},
     {"failover_require_stop", failover, BoolType{&Config::failover_require_stop}, kReload,
-     "Makes a failover wait until demote_command has stopped an old primary that is still running.",
-     "The old primary is considered running if a standby still replicates from it. A forced promotion ignores this parameter."},
+     "Keeps a failover from replacing a primary that is still running, unless pgbalancer can stop that server.",
+     "A primary is considered running if a standby still hears from it. demote_command stops it, or its member with guard_primary. "
+     "When off, both servers can take writes. A forced promotion ignores this parameter."},
     {"failover_require_writable", failover, BoolType{&Config::failover_require_writable}, kReload,
      "Keeps a failover from promoting a standby on which clients could not commit.",
      "This concerns two servers with synchronous replication: the promoted standby would have no synchronous standby. "
@@ -951,7 +951,7 @@ constexpr Parameter kTable[] = {
      "Stopped servers are not recovered. See 'Recovery without a request' in FAILOVER.md."},
     {"auto_recovery_lossless", failover, BoolType{&Config::auto_recovery_lossless}, kGuardedReload,
      "Limits auto_recovery to servers that have no commit that the primary lacks.",
-     "When off, auto_recovery also overwrites the commits that the failover has lost. pgbalancer init turns it on. "
+     "When off, auto_recovery also overwrites the commits that the failover has lost. "
      "If synchronous_mode has proven the promoted standby, commits from before the failover do not count: no client was told of them."},
     {"restart_command", failover, TextType{&Config::restart_command, TextKind::command}, kGuardedReload,
      "Command that restarts a server.",

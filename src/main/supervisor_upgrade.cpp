@@ -122,6 +122,7 @@ Inheritance Supervisor::bequest() const {
     next.config_file = config_.source_path;
     next.is_in_foreground = parts_.inheritance.is_in_foreground;
     next.former_version = version_with_commit();
+    next.former_edition = kDefaultsEdition;
     next.former_layers = parts_.config_layers;
     for (const std::string &name : pending_) { // a new value may be why the next program fails
         if (const auto line = configuration_line(name, parameter_value(config_, name, Viewer::importer))) {

@@ -185,6 +185,8 @@ SynchronousNames parse_synchronous_names(std::string_view value) {
         }
     }
     parsed.needed = parsed.names.empty() ? 0 : needed;
+    const bool is_marked = std::erase(parsed.names, kManagedListMark) > 0;
+    parsed.is_operators = parsed.needed > 0 && !is_marked && !std::ranges::contains(parsed.names, kAwaitNoStandby);
     return parsed;
 }
 

@@ -24,6 +24,9 @@ from .waiting import PATIENCE, ConditionNotMet, await_condition
 DIRECT = os.environ.get("PGBALANCER_TEST_TARGET") == "direct"
 # Of every pgbalancer that does not say otherwise, as in "ssl_ktls=on lazy_begin=off"
 SETTINGS = dict(setting.split("=", 1) for setting in os.environ.get("PGBALANCER_TEST_SETTINGS", "").split())
+# Most tests share their servers, whose synchronous_standby_names must stay, and stop a primary cleanly to have it replaced.
+_FAILOVER_IN_TESTS = {"synchronous_mode": "off", "shutdown_grace": 0}
+DEFAULT_FAILOVER = dict.fromkeys(_FAILOVER_IN_TESTS)  # as settings, these take that back
 
 
 def _quote(value) -> str:
@@ -124,7 +127,7 @@ class PgBalancer(_Target):
             "rest_api_hostname": HOST,
             "rest_api_port": self.rest_port,
         }
-        self.settings |= SETTINGS
+        self.settings |= _FAILOVER_IN_TESTS | SETTINGS
         for number, (host, port) in enumerate(backends):
             self.settings |= {f"backend_hostname{number}": host, f"backend_port{number}": port}
         self.settings |= encryption.of_balancer() | settings

@@ -5,6 +5,8 @@ from .postgres import PostgresServer
 from .rest_client import RestClient
 from .waiting import await_condition
 
+KEEPER = "pgbalancer synchronous_mode"
+
 
 def holders(balancer: PgBalancer) -> list[int]:
     """The nodes that pgbalancer reports as synchronous."""
@@ -30,3 +32,18 @@ def await_health(balancer: PgBalancer, status: str, words: str = "") -> None:
         return True
 
     await_condition(reached, 30, f"health is {status}")
+
+
+def await_samples(primary: PostgresServer, count: int = 8, name: str = KEEPER) -> None:
+    """Until pgbalancer has had that many chances to take a step."""
+    seen: set[tuple] = set()
+
+    def enough() -> bool:
+        seen.update(primary.query(f"SELECT query_start FROM pg_stat_activity WHERE application_name = '{name}'"))
+        return len(seen) > count
+
+    await_condition(enough, 30, "the primary is sampled")
+
+
+def await_waiting_commit(primary: PostgresServer) -> None:
+    await_condition(lambda: primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), what="a commit waits")

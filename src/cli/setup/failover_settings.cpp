@@ -12,10 +12,6 @@ namespace pgbalancer {
 
 namespace {
 
-// One WAL segment. A standby that streams rarely lacks more, and a standby that was away soon does.
-constexpr const char *kLagLimit = "16MB";
-constexpr const char *kShutdownGrace = "30s";
-
 // Returns true if a standby or another WAL receiver has this name.
 bool is_receiver_name(std::span<const ServerInfo> members, const std::string &name) {
     const auto is_same = [&](const std::string &other) { return equals_ignoring_case(name, other); };
@@ -27,15 +23,9 @@ bool is_receiver_name(std::span<const ServerInfo> members, const std::string &na
 
 } // namespace
 
-std::vector<ConfigSection> draft_failover() {
-    return {{.comment = "A failover promotes no standby that lacks more WAL than this. 0 means no limit.",
-             .settings = {{"failover_require_lag_below", kLagLimit}}},
-            {.comment = "A primary that was shut down cleanly, as by a package update, gets this long to return.",
-             .settings = {{"shutdown_grace", kShutdownGrace}}},
-            {.comment = "An automatic failover promotes no standby on which commits would wait or fail.",
-             .settings = {{"failover_require_writable", "on"}}},
-            {.comment = "auto_recovery overwrites no server that has a commit which the primary lacks.",
-             .settings = {{"auto_recovery_lossless", "on"}}}};
+ConfigSection draft_failover() {
+    return {.comment = "An automatic failover promotes no standby on which commits would wait or fail.",
+            .settings = {{"failover_require_writable", "on"}}};
 }
 
 ConfigSection draft_auto_recovery() {
@@ -51,14 +41,10 @@ std::vector<std::string> failover_advice(const Config &config, const ConfigSourc
                 fmt::format("warning: {0} is not set, so {1}\n    set {0} = {2}{3}", name, effect, value, condition));
         }
     };
-    advise("shutdown_grace", kShutdownGrace, "a package update on the primary can cause a failover");
     advise("failover_require_writable", "on", "a failover may promote a standby on which clients cannot commit");
     advise("auto_recovery", "on", "a former primary that returns stays a second primary until you recover it",
            config.recovery_command.empty() ? ", and run \"pgbalancer init\" to set recovery_command"
                                            : ", after you correct any problem that is reported for recovery");
-    if (config.auto_recovery || sources.of("auto_recovery").place.empty()) {
-        advise("auto_recovery_lossless", "on", "auto_recovery would overwrite the commits that a failover has lost");
-    }
     return advice;
 }
 
@@ -77,8 +63,8 @@ std::vector<std::string> automatic_actions(const Config &config) {
                     Seconds(config.failover_confirm_time).count(),
                     Seconds(config.failover_confirm_time + config.health_check_timeout).count()),
         config.synchronous_mode != SynchronousMode::off
-            ? "The standby must have every acknowledged commit (synchronous_mode)."
-        : limit == 0 ? "The standby may lack any amount of WAL, unless you set failover_require_lag_below."
+            ? "Commits wait for a standby, and only one with every acknowledged commit is promoted (synchronous_mode)."
+        : limit == 0 ? "The standby may lack any amount of WAL (failover_require_lag_below)."
                      : fmt::format("The standby may lack up to {:g} MB of WAL (failover_require_lag_below).",
                                    static_cast<double>(limit) / (1 << 20))};
     if (config.shutdown_grace > config.failover_confirm_time) {
@@ -88,7 +74,9 @@ std::vector<std::string> automatic_actions(const Config &config) {
     actions.emplace_back(
         config.auto_recovery && !config.recovery_command.empty()
             ? "An old primary that returns without commits of its own becomes a standby (auto_recovery)."
-            : "An old primary that returns accepts writes from direct connections until you recover it.");
+        : config.synchronous_mode == SynchronousMode::off
+            ? "An old primary that returns accepts writes from direct connections until you recover it."
+            : "An old primary that returns completes no commit until you recover it.");
     return actions;
 }
 

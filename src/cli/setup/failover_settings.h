@@ -11,7 +11,7 @@
 namespace pgbalancer {
 
 // Drafts the settings that decide when a failover happens.
-std::vector<ConfigSection> draft_failover();
+ConfigSection draft_failover();
 ConfigSection draft_auto_recovery();
 
 // Returns a warning for each advised parameter that is not set, if pgbalancer promotes standbys.

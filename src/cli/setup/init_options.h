@@ -34,7 +34,7 @@ stored if it works for the service. See SECOND_SITE.md.
   --no-failover     only pool and balance: create no superuser role, and never promote a standby automatically
   --yes             turn automatic failover on without asking
   --take-over       promote standbys in place of another pgbalancer, which is gone for good
-  --synchronous     lose no acknowledged commit in a failover: commits wait for a standby (sets synchronous_mode = on)
+  --synchronous     manage synchronous_standby_names even if the primary has a list (sets synchronous_mode = on)
   --use-slots       keep WAL for standbys that are away, in replication slots (sets use_slots = on)
   --standby-cluster=HOST[:PORT],...
                     the servers are standbys that follow these servers of another site (sets standby_cluster)

@@ -5,6 +5,7 @@
 #include "common/network.h"
 #include "common/text.h"
 #include "failover/commands.h"
+#include "failover/commit_holders.h"
 #include "main/process/daemon.h"
 
 #include <algorithm>
@@ -128,7 +129,7 @@ class SiteDrafter {
         required_.push_back({.comment =
                                  "Commits wait for a standby, if there is one. Slots keep WAL for a standby that "
                                  "is away.\nA former primary that returns becomes a standby."});
-        require("synchronous_mode", "on", before_.synchronous_mode != SynchronousMode::off);
+        require("synchronous_mode", "on", insists_on_synchronous_mode(before_));
         require("use_slots", "on", before_.use_slots);
         require("auto_recovery", "on", before_.auto_recovery);
         if (before_.replication_user.empty()) {
@@ -186,7 +187,7 @@ class SiteDrafter {
         all.push_back(draft_logins(base, wishes_.roles, true));
         all.push_back(draft_clients(base, wishes_.roles, wishes_.passwords));
         all.push_back(draft_api(base, base.config.work_dir, new_password()));
-        std::ranges::move(draft_failover(), std::back_inserter(all));
+        all.push_back(draft_failover());
         all.push_back({.comment = "A primary whose machine has failed is noticed within 4 s.",
                        .settings = {{"health_check_period", "1"}, {"health_check_timeout", "3"}}});
         if (wishes_.address.empty() && before_.delegate_ip.empty()) {

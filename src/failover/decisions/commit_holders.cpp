@@ -1,10 +1,19 @@
 #include "failover/commit_holders.h"
 
 #include "common/clock.h"
+#include "pgclient/logins.h"
 
+#include <algorithm>
 #include <fmt/core.h>
 
 namespace pgbalancer {
+
+SynchronousMode wanted_synchronous_mode(const Config &config) {
+    const bool applies = promotes_standbys(config) && !config.work_dir.empty() &&
+                         std::ranges::none_of(config.backends, &BackendConfig::always_primary);
+    return config.synchronous_mode == SynchronousMode::automatic && !applies ? SynchronousMode::off
+                                                                             : config.synchronous_mode;
+}
 
 CommitHolders decide_commit_holders(const SynchronousPromise &promise, const SampledStandbys &sampled,
                                     const RememberedStandbys &remembered) {

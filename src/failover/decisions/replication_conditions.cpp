@@ -37,10 +37,32 @@ std::string stays_on_timeline(const CheckedNode &subject) {
 
 namespace {
 
+std::string_view why_list_is_fixed(const CheckedNode &node) {
+    if (node.answer("allow_alter_system") == "off") {
+        return "allow_alter_system is off";
+    }
+    if (node.answer("synchronous_names_source") == "command line") {
+        return "synchronous_standby_names is set on the server's command line";
+    }
+    const std::string_view user = node.answer("ordinary_user");
+    return !user.empty() && user == admin_login(node.cluster.config).user ? "cluster_admin_user is not a superuser"
+                                                                          : "";
+}
+
+bool has_operators_list(const CheckedNode &node) {
+    return parse_synchronous_names(node.answer("synchronous_standby_names")).is_operators;
+}
+
+// A command-line tool judges what the service will do.
 bool is_managed(const CheckedNode &subject) {
     const ClusterAnswers &cluster = subject.cluster;
-    return cluster.shared != nullptr ? cluster.shared->synchronous().record.read().promise.is_managed
-                                     : cluster.config.synchronous_mode != SynchronousMode::off;
+    if (cluster.shared != nullptr) {
+        return cluster.shared->synchronous().record.read().promise.is_managed;
+    }
+    const SynchronousMode mode = wanted_synchronous_mode(cluster.config);
+    return mode == SynchronousMode::automatic
+               ? !has_operators_list(subject.primary()) && why_list_is_fixed(subject.primary()).empty()
+               : mode != SynchronousMode::off;
 }
 
 bool is_strict(const CheckedNode &subject) {
@@ -59,11 +81,11 @@ bool has_other_standby(const CheckedNode &subject) {
 // Returns the operator's list, of which there is none with synchronous_mode.
 // A promotion reloads a standby's configuration, so the value in its files counts.
 std::string_view synchronous_names_of(const CheckedNode &subject) {
-    if (is_managed(subject)) {
-        return {};
-    }
     const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
-    return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
+    const std::string_view list = subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
+    const bool would_be_replaced = wanted_synchronous_mode(subject.cluster.config) == SynchronousMode::automatic &&
+                                   !parse_synchronous_names(list).is_operators;
+    return is_managed(subject) || would_be_replaced ? "" : list;
 }
 
 std::string quoted_names(const CheckedNode &subject) {
@@ -252,16 +274,23 @@ std::string streaming_name(const BackendConfig &server, const Answers &answers) 
 
 namespace {
 
-std::string_view why_list_is_fixed(const CheckedNode &node) {
-    if (node.answer("allow_alter_system") == "off") {
-        return "allow_alter_system is off";
+// For a primary whose list the default of synchronous_mode does not manage.
+std::string lacks_proof(const CheckedNode &primary) {
+    const Config &config = primary.cluster.config;
+    const SharedState *shared = primary.cluster.shared;
+    if (!promotes_standbys(config) || has_operators_list(primary)) {
+        return {};
     }
-    if (node.answer("synchronous_names_source") == "command line") {
-        return "synchronous_standby_names is set on the server's command line";
+    std::string why(config.work_dir.empty() ? "work_dir is not set" : why_list_is_fixed(primary));
+    if (why.empty() && shared != nullptr) {
+        why = shared->synchronous().status.read().problem.view();
+        why = why.empty() && config.use_watchdog ? why_group_lacks_mode(*shared) : why;
     }
-    const std::string_view user = node.answer("ordinary_user");
-    return !user.empty() && user == admin_login(node.cluster.config).user ? "cluster_admin_user is not a superuser"
-                                                                          : "";
+    return why.empty() ? ""
+                       : fmt::format("no standby is promoted automatically, because synchronous_mode cannot be set up: "
+                                     "{}\tcorrect that, or turn failover off (DISALLOW_TO_FAILOVER), or accept lost "
+                                     "commits (synchronous_mode = off)",
+                                     why);
 }
 
 } // namespace
@@ -287,6 +316,9 @@ std::string cannot_be_managed(const CheckedNode &subject) {
 std::string lacks_synchronous_standby(const CheckedNode &subject) {
     const SharedState *shared = subject.cluster.shared;
     const Config &config = subject.cluster.config;
+    if (subject.is_primary() && config.synchronous_mode == SynchronousMode::automatic && !is_managed(subject)) {
+        return lacks_proof(subject);
+    }
     if (shared == nullptr || !subject.is_primary() || !cannot_be_managed(subject).empty() ||
         (!is_managed(subject) && config.synchronous_mode == SynchronousMode::off)) {
         return {};

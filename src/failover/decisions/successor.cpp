@@ -420,7 +420,11 @@ class SuccessorChoice {
         const std::string &name = chosen.facts->name;
         const bool careful = !rules_.force && !rules_.is_switchover;
         const uint64_t missing = missing_bytes(chosen.received_lsn, rules_.accepted.lsn);
-        if (careful && !is_close_enough(chosen)) {
+        if (careful && rules_.wanted < 0 && !rules_.needs_request.empty()) {
+            result_.obstacle = fmt::format("no standby is promoted automatically, because {}; to promote {}, run bctl "
+                                           "nodes promote {} --yes",
+                                           rules_.needs_request, name, chosen.facts->id);
+        } else if (careful && !is_close_enough(chosen)) {
             result_.obstacle = fmt::format("{} is the most advanced standby, but lacks {} bytes of the primary's WAL; "
                                            "failover_require_lag_below is {}",
                                            name, missing, rules_.require_lag_below);
@@ -483,6 +487,19 @@ class SuccessorChoice {
     std::string rejections_; // the rejected or uncertain nodes with their reasons, for the obstacle message
     Succession result_;
 };
+
+std::string why_request_is_needed(const SharedState &shared, const Config &config, const CommitHolders &holders) {
+    if (holders.needs_proof || config.synchronous_mode == SynchronousMode::off) {
+        return {};
+    }
+    if (shared.synchronous().status.read().is_second) {
+        return "another pgbalancer manages the primary";
+    }
+    if (holders.doubt != SynchronousWarning::none) {
+        return "synchronous_standby_names lists standbys that match no node";
+    }
+    return holders.num_sync > 0 ? "" : "no standby is known to have every acknowledged commit";
+}
 
 } // namespace
 
@@ -618,6 +635,7 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
             .num_sync = holders.num_sync,
             .doubt = holders.doubt,
             .needs_proof = holders.needs_proof,
+            .needs_request = why_request_is_needed(shared, config, holders),
             .require_lag_below = is_proof_enough ? 0 : config.failover_require_lag_below,
             .require_writable = config.failover_require_writable,
             .by_command = !config.failover_command.empty()};

@@ -59,9 +59,10 @@ SynchronousStep SynchronousKeeper::take(const PrimarySample &sample) {
     if (std::exchange(decided_revision_, revision_) != revision_ && !is_own) {
         policy_ = {};
     }
-    const SynchronousMode mode = record.is_strict   ? SynchronousMode::strict
-                                 : record.is_wanted ? SynchronousMode::on
-                                                    : SynchronousMode::off;
+    const SynchronousMode mode = record.is_strict      ? SynchronousMode::strict
+                                 : record.is_automatic ? SynchronousMode::automatic
+                                 : record.is_wanted    ? SynchronousMode::on
+                                                       : SynchronousMode::off;
     const SynchronousStep step = policy_.next({.mode = mode,
                                                .count = config_.synchronous_node_count,
                                                .stored = record.promise,
@@ -124,10 +125,16 @@ void SynchronousKeeper::report(int64_t now_us) {
         status_.foreign_list.set(*found.foreign_list);
         status_.foreign_monotonic_us = now_us;
     }
+    if (std::exchange(status_.is_second, found.is_second) != found.is_second) {
+        log_at(LogLevel::notice, "{}",
+               found.is_second ? "another pgbalancer manages the primary, so this one promotes no standby by itself"
+                               : "no other pgbalancer manages the primary any more");
+    }
     const auto before = status_.problem;
     status_.problem.set(found.problem);
     if (!found.problem.empty() && status_.problem != before) {
-        log_at(LogLevel::warning, "{}", found.problem);
+        const bool is_managed = shared_.synchronous().record.read().promise.is_managed;
+        log_at(LogLevel::warning, "{}{}", is_managed ? "" : "synchronous_mode cannot be set up: ", found.problem);
     }
     status_.sampled_monotonic_us = now_us;
     status_.releasable = found.releasable;

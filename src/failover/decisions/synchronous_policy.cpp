@@ -39,8 +39,14 @@ bool have_senders_loaded(const PrimarySample &sample, const SynchronousNames &li
 SynchronousStep SynchronousPolicy::next(const Input &input) {
     const PrimarySample &sample = input.sample;
     findings_ = {};
+    if (const std::optional<SynchronousStep> step = yield(input)) {
+        return *step;
+    }
     if (input.mode == SynchronousMode::off) {
         return turn_off(input);
+    }
+    if (!input.stored.is_managed) {
+        return announce("");
     }
     for (const StandbyFacts &standby : input.standbys) {
         observe(input, standby);
@@ -61,12 +67,14 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     const bool is_confirmed = std::exchange(wanted_change_, wanted != stored) || input.stored.holders.none();
     findings_.is_changing = wanted_change_;
     if ((wanted_change_ && is_confirmed) || findings_.foreign_list || (!is_loaded && may_change && !input.is_own)) {
+        replaced_list_ = is_loaded ? stored : replaced_list_;
         return announce(wanted);
     }
     if (!is_loaded) {
         return may_change ? set_list(input) : SynchronousStep{};
     }
     was_loaded_ = true;
+    replaced_list_.clear();
     SynchronousPromise promise = input.stored;
     promise.holders = prove(input);
     if (promise != input.stored) {
@@ -76,6 +84,44 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
         return {.kind = SynchronousStep::wake, .node = sleeper};
     }
     return {.kind = awaits_reply(sample) ? SynchronousStep::write : SynchronousStep::wait};
+}
+
+// Returns the step for a session that must not manage the list now.
+std::optional<SynchronousStep> SynchronousPolicy::yield(const Input &input) {
+    const PrimarySample &sample = input.sample;
+    const auto is_operators = [&](const std::string &list) {
+        return list != input.stored.list.view() && list != replaced_list_ && parse_synchronous_names(list).is_operators;
+    };
+    const bool may_yield = input.mode == SynchronousMode::automatic;
+    if (may_yield && sample.is_watcher && sample.sees_keeper && !sample.keeper_works) {
+        findings_.is_second = !input.stored.is_managed;
+        return SynchronousStep{};
+    }
+    // The pgbalancer that has set the list may be cut off together with the standby, and promote it.
+    const SynchronousNames loaded = parse_synchronous_names(sample.list);
+    const auto confirms = [&](const PrimarySample::Sender &one) { return one.streams && loaded.lists(one.name); };
+    const bool may_be_replaced =
+        !input.stored.is_managed && loaded.is_managed() && std::ranges::none_of(sample.senders, confirms);
+    findings_.is_second = may_yield && sample.is_watcher && (sample.sees_keeper || may_be_replaced);
+    if (sample.is_watcher && !findings_.is_second) {
+        findings_.is_changing = true;
+        return SynchronousStep{.kind = SynchronousStep::claim};
+    }
+    const bool is_ceded = findings_.is_second || is_operators(sample.list) || is_operators(sample.in_files);
+    if (!may_yield || (!is_ceded && (input.stored.is_managed || sample.obstacle.empty()))) {
+        return std::nullopt;
+    }
+    if (input.stored.is_managed) {
+        return SynchronousStep{.kind = SynchronousStep::record};
+    }
+    findings_.problem = is_ceded ? "" : sample.obstacle;
+    if (findings_.is_second && !sample.sees_keeper) {
+        findings_.problem = "commits wait for a standby that another pgbalancer has chosen (if that pgbalancer is gone "
+                            "for good, set synchronous_mode = on)";
+    }
+    // Nothing would release a standby from a list that pgbalancer has left behind.
+    const bool is_left = is_ceded && !findings_.is_second && !sample.list.empty() && !is_operators(sample.list);
+    return SynchronousStep{.kind = is_left ? SynchronousStep::reload : SynchronousStep::wait};
 }
 
 // A standby that has failed to connect, as during a restart of the primary, sleeps for wal_retrieve_retry_interval.
@@ -187,7 +233,7 @@ std::string SynchronousPolicy::wanted_list(const Input &input) const {
         return std::string(stored.empty() || lists_nosync ? kAwaitNoStandby : stored);
     }
     const auto is_new = [&](const std::string &name) { return !listed.lists(name); };
-    if (names.size() == listed.names.size() && std::ranges::none_of(names, is_new)) {
+    if (!listed.is_operators && names.size() == listed.names.size() && std::ranges::none_of(names, is_new)) {
         return std::string(stored);
     }
     // The others keep their order behind the new names. So their priorities show when they have loaded a longer list.
@@ -195,7 +241,9 @@ std::string SynchronousPolicy::wanted_list(const Input &input) const {
     std::erase_if(names, std::not_fn(is_new));
     std::ranges::copy_if(listed.names, std::back_inserter(names),
                          [&](const std::string &name) { return chosen.lists(name); });
-    return names.empty() ? "" : fmt::format("FIRST {} (\"{}\")", names.size(), fmt::join(names, "\", \""));
+    return names.empty()
+               ? ""
+               : fmt::format("FIRST {} (\"{}\", {})", names.size(), fmt::join(names, "\", \""), kManagedListMark);
 }
 
 void SynchronousPolicy::find_releasable(const Input &input, const std::string &wanted) {

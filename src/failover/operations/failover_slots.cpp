@@ -7,6 +7,7 @@
 #include "failover/operations/steps.h"
 
 #include <algorithm>
+#include <fmt/format.h>
 #include <map>
 
 namespace pgbalancer {

@@ -191,7 +191,7 @@ Result<bool> stop_unreachable_primary(RunningOperation &op, const Receiver &rece
                                           op.name(receiving.node));
     const int member = guarding_member(op, op.lost_primary);
     const bool is_member_silent = member >= 0 && read_members(op).peers[member].state != PeerState::alive;
-    if (member >= 0 && !is_member_silent && !requires_stop(op, receiving)) {
+    if (member >= 0 && !is_member_silent) {
         return false; // the member stops its server before the promotion, and starts it as a standby afterwards
     }
     const bool has_moved = leads_elsewhere(op, op.lost_primary); // the command would stop the wrong server

@@ -507,6 +507,13 @@ Status promote(RunningOperation &op, int node) {
         if (Status loaded = set ? reload_server(op, node) : set; !loaded && (!op.force || op.resumes)) {
             return loaded;
         }
+    } else if (op.config.synchronous_mode == SynchronousMode::automatic) {
+        // The standby may have inherited another pgbalancer's list, which this one would leave alone.
+        const auto list = op.query_row(node, "SHOW synchronous_standby_names");
+        if (list && parse_synchronous_names(list->front()).is_managed() &&
+            alter_setting(op, node, "synchronous_standby_names", std::nullopt)) {
+            (void)reload_server(op, node);
+        }
     }
     return op.config.failover_command.empty() ? promote_over_sql(op, node, op.config.failover_command_timeout)
                                               : promote_by_command(op, node);

@@ -4,6 +4,7 @@
 // The operation can be repeated at any point. After an interruption, standby_cluster may already be empty, and the
 // leader may already be a primary.
 #include "common/text.h"
+#include "failover/commit_holders.h"
 #include "failover/node_slots.h"
 #include "failover/operations/citus_coordinator.h"
 #include "failover/operations/site_steps.h"
@@ -197,9 +198,9 @@ class Takeover {
     }
 
     // A copy of the other site's primary has that primary's synchronous_standby_names, and commits would wait for ever.
-    // synchronous_mode replaces the list by itself.
+    // synchronous_mode = on replaces the list by itself.
     std::string clear_foreign_standby_names() {
-        if (op_.config.synchronous_mode != SynchronousMode::off) {
+        if (insists_on_synchronous_mode(op_.config)) {
             return {};
         }
         std::set<std::string> known;
@@ -216,11 +217,11 @@ class Takeover {
             std::vector<std::string> others(known.begin(), known.end());
             std::erase(others, op_.backend(server.node).application_name);
             const auto list = server.answers ? op_.query_row(server.node, "SHOW synchronous_standby_names") : Error{};
-            if (list && !parse_synchronous_names(list->front()).is_met_by(others) &&
+            const SynchronousNames names = parse_synchronous_names(list ? list->front() : "");
+            if ((names.is_managed() || !names.is_met_by(others)) &&
                 op_.execute(server.node, "ALTER SYSTEM SET synchronous_standby_names = ''") &&
                 reload_server(op_, server.node)) {
-                remark = "; synchronous_standby_names named standbys that this site lacks, and is now empty: for "
-                         "synchronous commits, turn synchronous_mode on";
+                remark = "; synchronous_standby_names was meant for the other site, and was cleared";
             }
         }
         return remark;
@@ -269,7 +270,7 @@ class Takeover {
         op_.reporter.promoted(node_);
         op_.reporter.progress(70, fmt::format("pointing the other standbys to {}", op_.name(node_)));
         std::string problems = follow(op_, others, node_, Cascading::kept);
-        if (op_.config.synchronous_mode == SynchronousMode::off && lacks_standbys(op_, node_)) {
+        if (!insists_on_synchronous_mode(op_.config) && lacks_standbys(op_, node_)) {
             problems += fmt::format("{}commits wait for the standbys in synchronous_standby_names: change that setting",
                                     problems.empty() ? "" : "; ");
         }

@@ -22,6 +22,7 @@ constexpr int kLastingFailures = 5;                           // fewer are usual
 
 // Keepers find each other's sessions by this name, so every release must use it.
 constexpr const char *kKeeperName = "pgbalancer synchronous_mode";
+constexpr const char *kWatcherName = "pgbalancer synchronous_mode, watching";
 constexpr const char *kResetList = "ALTER SYSTEM RESET synchronous_standby_names";
 constexpr const char *kReloadList = "SELECT pg_catalog.pg_reload_conf()";
 
@@ -37,12 +38,18 @@ constexpr std::string_view kPrepareSample = R"sql(PREPARE pgbalancer_synchronous
 WITH activity AS MATERIALIZED (
   SELECT bool_or(wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')) AS is_current,
     bool_or(wait_event = 'SyncRep' AND wait_event_type = 'IPC') AS commits_wait,
-    count(pg_terminate_backend(pid)) FILTER (
-      WHERE application_name = current_setting('application_name') AND pid <> pg_backend_pid()) > 0 AS has_rivals
-  FROM pg_stat_get_activity(NULL))
-SELECT current_setting('synchronous_standby_names'), ({}),
-  current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals,
-  r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority, r.flush_lsn,
+    count(pg_terminate_backend(pid)) FILTER (WHERE is_keeper AND NOT is_watcher) > 0 AS has_rivals,
+    bool_or(is_watcher) AS is_watcher,
+    bool_or(is_keeper AND state_change > now() - interval '3 s') AS sees_keeper,
+    bool_or(is_keeper AND state_change > (SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())))
+      AS keeper_works
+  FROM pg_stat_get_activity(NULL), LATERAL (
+    SELECT current_setting('application_name') <> '{0}' AS is_watcher,
+      application_name = '{0}' AND pid <> pg_backend_pid()
+        AND usesysid IN (SELECT oid FROM pg_roles WHERE rolsuper) AS is_keeper) kind)
+SELECT current_setting('synchronous_standby_names'), ({1}),
+  current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals, is_watcher, sees_keeper,
+  keeper_works, r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority, r.flush_lsn,
   pg_current_wal_flush_lsn()
 FROM activity LEFT JOIN pg_stat_replication r ON true)sql";
 
@@ -53,6 +60,9 @@ enum class SampleColumn : uint8_t {
     is_current,
     commits_wait,
     has_rivals,
+    is_watcher,
+    sees_keeper,
+    keeper_works,
     pid,
     name,
     streams,
@@ -75,6 +85,9 @@ std::optional<PrimarySample> parse_sample(const PGresult &result) {
                          .checkpointer_is_current = text(is_current) == "t" || text(commits_wait) == "t",
                          .commits_wait = text(commits_wait) == "t",
                          .has_rivals = text(has_rivals) != "f",
+                         .is_watcher = text(is_watcher) == "t",
+                         .sees_keeper = text(sees_keeper) == "t",
+                         .keeper_works = text(keeper_works) == "t",
                          .obstacle = text(allow_alter_system) == "off" ? "allow_alter_system is off" : ""};
     for (int row = 0; row < PQntuples(&result); row++) {
         sample.flushed_lsn = parse_lsn(text(flushed_lsn, row)).value_or(0);
@@ -89,6 +102,8 @@ std::optional<PrimarySample> parse_sample(const PGresult &result) {
     return sample;
 }
 
+std::string claim_statement() { return "SET application_name = " + sql_literal(kKeeperName); }
+
 std::string failure_text(const NodeConnection::Failure &failure) {
     return failure.timed_out ? "the server did not answer in time" : tidy_message(failure.message);
 }
@@ -99,7 +114,7 @@ SynchronousSession::SynchronousSession(EventLoop &loop, SharedState &shared, con
                                        const Config &config, std::function<void()> on_proposal)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config), on_proposal_(std::move(on_proposal)),
       keeper_(shared, config),
-      primary_(loop, kKeeperName, [this](const NodeConnection::Failure &failure) { fail(failure_text(failure)); }) {
+      primary_(loop, kWatcherName, [this](const NodeConnection::Failure &failure) { fail(failure_text(failure)); }) {
     keeper_.end_session();
     poll();
 }
@@ -112,7 +127,7 @@ NodeConnection::Deadline SynchronousSession::deadline() const { return monotonic
 
 void SynchronousSession::poll() {
     const int node = keeper_.server();
-    const bool is_off = node < 0 && config_.synchronous_mode == SynchronousMode::off;
+    const bool is_off = node < 0 && !shared_.synchronous().record.read().is_wanted;
     timer_.arm<&SynchronousSession::poll>(loop_, is_off ? kKeeperPollWhileOff : kKeeperPoll, this);
     const auto is_done = [](const NodeConnection &standby) { return !standby.is_busy(); };
     standbys_.remove_if(is_done);
@@ -127,7 +142,10 @@ void SynchronousSession::poll() {
     }
     if (node >= 0 && primary_.is_closed() && monotonic_now() >= retry_at_) {
         files_ = {};
-        primary_.open(target_of(node), deadline(), [this] { execute(fmt::format(kPrepareSample, kSettingsStamp)); });
+        primary_.open(target_of(node), deadline(), [this] {
+            const std::string prepare = fmt::format(kPrepareSample, kKeeperName, kSettingsStamp);
+            execute(keeper_.begins_as_watcher() ? prepare : claim_statement() + "; " + prepare);
+        });
     } else if (primary_.is_idle() && standbys_.empty() && keeper_.begin_sample(monotonic_now_us())) {
         if (primary_.is_superuser()) {
             primary_.run_prepared("pgbalancer_synchronous", deadline(),
@@ -176,6 +194,8 @@ void SynchronousSession::take(const PrimarySample &sample) {
     case SynchronousStep::set:
         alter("ALTER SYSTEM SET synchronous_standby_names = " + sql_literal(step.promise.list.view()));
         break;
+    case SynchronousStep::reload: execute(kReloadList); break;
+    case SynchronousStep::claim: execute(claim_statement()); break;
     case SynchronousStep::write: execute("SELECT pg_catalog.txid_current()"); break;
     case SynchronousStep::wake: wake(step.node); break;
     case SynchronousStep::reset:

@@ -44,7 +44,8 @@ void SynchronousWatch::take_primary(const PositionTable &table, PositionSample s
     for (size_t i = 0; i < set_.members().nodes.size(); i++) {
         sampled_.nodes[i] = set_.members().nodes[i];
     }
-    sampled_.num_sync = set_.members().num_sync;
+    // Another pgbalancer changes that list without notice. So it proves nothing here, not even after a restart.
+    sampled_.num_sync = shared_.synchronous().status.read().is_second ? 0 : set_.members().num_sync;
     sampled_.doubt = warns ? set_.doubt() : SynchronousWarning::none;
     publish();
     if (sampled_.doubt != logged_doubt_ && commit_holders(shared_).doubt != SynchronousWarning::none) {

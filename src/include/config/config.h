@@ -80,7 +80,7 @@ enum class ReadYourWrites : uint8_t { off, session, table, global, strict };
 // The server that a session uses. With `primary`, single reads can still run on standbys.
 enum class SessionTarget : uint8_t { primary, standby, prefer_standby };
 enum class SequencePin : uint8_t { on, automatic, off }; // `off` acts like `automatic`
-enum class SynchronousMode : uint8_t { off, on, strict };
+enum class SynchronousMode : uint8_t { off, on, strict, automatic };
 // One entry of a redirect preference list.
 struct RedirectEntry {
     enum class Kind : uint8_t { primary, standby, node };
@@ -486,13 +486,13 @@ struct Config {
     // Failover
     std::chrono::milliseconds failover_confirm_time{3000};
     std::chrono::milliseconds startup_grace{60000};
-    std::chrono::milliseconds shutdown_grace{0};
+    std::chrono::milliseconds shutdown_grace{30000};
     std::chrono::milliseconds failover_hold_timeout{60000}; // waiting for a primary
-    int failover_hold_max_clients = 0;           // clients waiting for a primary, over all workers; 0 = no limit
-    uint64_t failover_hold_max_size = 256 << 20; // bytes that waiting clients have sent; 0 = no limit
-    uint64_t failover_require_lag_below = 0;     // bytes; 0 = no limit
-    bool failover_require_stop = false;
-    SynchronousMode synchronous_mode = SynchronousMode::off;
+    int failover_hold_max_clients = 0;              // clients waiting for a primary, over all workers; 0 = no limit
+    uint64_t failover_hold_max_size = 256 << 20;    // bytes that waiting clients have sent; 0 = no limit
+    uint64_t failover_require_lag_below = 16 << 20; // bytes; 0 = no limit
+    bool failover_require_stop = true;
+    SynchronousMode synchronous_mode = SynchronousMode::automatic; // see wanted_synchronous_mode()
     int synchronous_node_count = 1;
     bool use_slots = false;
     std::string server_parameters; // see config/server_parameters.h
@@ -513,7 +513,7 @@ struct Config {
     std::string recovery_command;
     std::chrono::milliseconds recovery_timeout{0}; // 0 = none
     bool auto_recovery = false;
-    bool auto_recovery_lossless = false;
+    bool auto_recovery_lossless = true;
     std::string replication_user; // for a server that has no replication login of its own
     std::string replication_password;
     std::string restart_command;

@@ -3,6 +3,7 @@
 // decide_commit_holders() alone answers that: for failovers, requested promotions, the forecast and the reports.
 #pragma once
 
+#include "config/config.h"
 #include "shm/shared_state.h"
 
 namespace pgbalancer {
@@ -22,6 +23,13 @@ struct CommitHolders {
     }
     bool operator==(const CommitHolders &) const = default;
 };
+
+// Returns synchronous_mode, but `off` in place of `automatic` if this configuration gives the mode nothing to manage.
+SynchronousMode wanted_synchronous_mode(const Config &config);
+// Returns true for the modes that override any other list.
+inline bool insists_on_synchronous_mode(const Config &config) {
+    return config.synchronous_mode == SynchronousMode::on || config.synchronous_mode == SynchronousMode::strict;
+}
 
 // With synchronous_mode only the promise counts. Otherwise the latest finding does. Pure.
 CommitHolders decide_commit_holders(const SynchronousPromise &promise, const SampledStandbys &sampled,

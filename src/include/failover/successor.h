@@ -67,7 +67,10 @@ struct SuccessionRules {
     AcceptedHistory accepted = {};
     uint32_t num_sync = 0; // every acknowledged commit is on at least this many synchronous standbys
     SynchronousWarning doubt = SynchronousWarning::none;
-    bool needs_proof = false;       // see CommitHolders
+    bool needs_proof = false; // see CommitHolders
+    // Why only a request may promote a standby: nothing would show that it has every acknowledged commit, or another
+    // pgbalancer promotes. Empty if that is not so.
+    std::string needs_request = {};
     uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
     bool require_writable = false;  // a standby with NodeFacts::no_writes is promoted only if it is `wanted`
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed

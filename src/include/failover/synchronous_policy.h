@@ -10,6 +10,10 @@
 //
 // Each sample ends the sessions of other keepers, and step 3 waits until none is left. So the late statement of a
 // crashed process or a deposed leader cannot arrive after step 3, whatever the clocks say.
+//
+// The mode `automatic` is `on`, but yields to an operator's list, and takes no record where it cannot set a list. A
+// lone pgbalancer also yields to another one: its session begins as a *watcher*, and becomes a keeper only while no
+// keeper is at work. So of several pgbalancers that know nothing of each other, one has the holders and promotes.
 #pragma once
 
 #include "config/config.h"
@@ -23,9 +27,6 @@
 #include <vector>
 
 namespace pgbalancer {
-
-// A list with which no commit completes. A standby gets it before its promotion, in place of whatever it has inherited.
-inline constexpr std::string_view kAwaitNoStandby = "pgbalancer_awaits_a_standby";
 
 // One answer of the primary, in the keeper's session.
 struct PrimarySample {
@@ -44,6 +45,9 @@ struct PrimarySample {
     bool checkpointer_is_current = false;
     bool commits_wait = false; // a commit waits for a standby
     bool has_rivals = false;   // sessions of other keepers existed, and were told to end
+    bool is_watcher = false;   // this session is no keeper yet, and has ended no session
+    bool sees_keeper = false;  // another keeper has asked the server in the last seconds
+    bool keeper_works = false; // it has done so since this session began, so it is not this pgbalancer's leftover
     std::vector<Sender> senders = {};
     uint64_t flushed_lsn = 0;  // read after the senders
     std::string obstacle = {}; // why the list cannot be set at this server; empty if it can
@@ -69,6 +73,8 @@ struct SynchronousStep {
         record, // have the supervisor store `promise`
         set,    // ALTER SYSTEM SET synchronous_standby_names to `promise.list` at the primary, and reload it
         reset,  // ALTER SYSTEM RESET and reload, at the primary and then at each standby that answers
+        reload, // have the primary load its files
+        claim,  // make this watcher's session a keeper
         write,  // write any WAL, so that the standbys reply
         wake,   // reload the standby `node`, so that it connects to the primary now
     };
@@ -94,6 +100,7 @@ class SynchronousPolicy {
     struct Findings {
         NodeSet releasable = {}; // see SynchronousStatus
         bool is_changing = false;
+        bool is_second = false;                       // see SynchronousStatus
         std::optional<std::string> foreign_list = {}; // a list that pgbalancer has not set
         std::string problem = {};
     };
@@ -123,9 +130,11 @@ class SynchronousPolicy {
     SynchronousStep announce(const std::string &list);
     SynchronousStep set_list(const Input &input);
     SynchronousStep turn_off(const Input &input);
+    std::optional<SynchronousStep> yield(const Input &input);
 
     std::map<int, Progress> progress_; // by node index
     Findings findings_;
+    std::string replaced_list_;     // is being replaced; a list that 5.1 has stored lacks kManagedListMark
     std::optional<int64_t> set_us_; // when the stored list was set
     bool is_overdue_ = false;       // the server has not loaded that list in time
     bool wanted_change_ = false;    // the last sample called for another list
@@ -140,10 +149,13 @@ class SynchronousPolicy {
 class SynchronousKeeper {
   public:
     // Both must outlive the keeper. `config` is the current configuration, also after a reload.
-    SynchronousKeeper(SharedState &shared, const Config &config) : shared_(shared), config_(config) {}
+    SynchronousKeeper(SharedState &shared, const Config &config)
+        : shared_(shared), config_(config), status_{.is_second = shared.synchronous().status.read().is_second} {}
 
     // Returns the index of the node at which the session must be, or -1 if there must be none.
     int server();
+    // Returns true if a new session must be a watcher. A group's leader replaces the former leader's keeper at once.
+    bool begins_as_watcher() const { return shared_.synchronous().record.read().is_automatic && !config_.use_watchdog; }
     // Call this whenever the session has ended, or could not be opened. `error` is for the operator.
     void end_session(std::string_view error = {});
     // Returns true if a sample is due. Call it every few milliseconds while the session is open and idle.

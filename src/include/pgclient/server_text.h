@@ -43,11 +43,18 @@ std::string sql_literal(std::string_view text);
 // Quotes `name` as an identifier.
 std::string sql_identifier(std::string_view name);
 
+// synchronous_mode ends each of its lists with this name, which no standby has. So any pgbalancer recognizes the list.
+inline constexpr std::string_view kManagedListMark = "managed_by_pgbalancer";
+// A list with which no commit completes. A standby gets it before its promotion, in place of whatever it has inherited.
+inline constexpr std::string_view kAwaitNoStandby = "pgbalancer_awaits_a_standby";
+
 // The value of synchronous_standby_names, as PostgreSQL reads it.
 struct SynchronousNames {
     uint32_t needed = 0;            // number of standbys that a commit waits for; 0 if replication is asynchronous
-    std::vector<std::string> names; // "*" stands for any name
+    std::vector<std::string> names; // "*" stands for any name; without kManagedListMark
+    bool is_operators = false;      // the list is not empty, and no pgbalancer has written it
 
+    bool is_managed() const { return needed > 0 && !is_operators; }
     bool lists(std::string_view application_name) const;
     // Returns true if standbys with these application names are enough for commits to complete.
     bool is_met_by(std::span<const std::string> standbys) const;

@@ -43,7 +43,7 @@ struct RememberedStandbys {
 
 struct SynchronousPromise {
     bool is_managed = false;   // pgbalancer owns synchronous_standby_names
-    FixedText<1024> list = {}; // the value that the primary has, or is about to get
+    FixedText<1088> list = {}; // the value that the primary has, or is about to get
     NodeSet holders = {};      // each of these standbys has every acknowledged commit
     bool operator==(const SynchronousPromise &) const = default;
 };
@@ -51,8 +51,9 @@ struct SynchronousPromise {
 struct SynchronousRecord {
     SynchronousPromise promise = {};
     int32_t server = -1;    // index of the primary, if this pgbalancer may change its list now
-    bool is_wanted = false; // this field and the next: the supervisor's synchronous_mode, which others load later
+    bool is_wanted = false; // this field and the next two: the supervisor's synchronous_mode, which others load later
     bool is_strict = false;
+    bool is_automatic = false;
     uint64_t revision = 0;  // grows with each change of the fields above, and of the leader
     bool is_stored = false; // the promise is on disk, or agreed by the watchdog
     uint64_t answered = 0;  // number of the last proposal that was accepted or rejected
@@ -69,9 +70,21 @@ struct SynchronousProposal {
 struct SynchronousStatus {
     int64_t sampled_monotonic_us = 0;
     NodeSet releasable = {}; // commits may wait for these standbys, but will not once the standby is taken out
+    bool is_second = false;  // at the last sample, another pgbalancer was managing the primary
     FixedText<256> problem = {};
     FixedText<128> foreign_list = {}; // the last value that was set outside pgbalancer
     int64_t foreign_monotonic_us = 0; // when that value was found; 0 = never
+};
+
+// ---- Commits that wait for a standby (health/replication/commit_wait_sampler.h) ----
+
+// One answer of the primary. Times are monotonic.
+struct CommitWaitSample {
+    int32_t node = -1;                    // index of the primary
+    int64_t asked_us = 0;                 // the query was sent later than this
+    bool is_hidden = false;               // the checking user may not see the following
+    int64_t confirmed_us = 0;             // enough standbys have all WAL that was flushed before this time
+    std::array<uint32_t, 1024> waiting{}; // the server processes whose commit waits, followed by zeros
 };
 
 // A value that reads as its default until it is first written. A read never fails, because decisions depend on it: the
@@ -105,6 +118,8 @@ struct SynchronousShm {
     FindingShm<SampledStandbys> sampled;
     FindingShm<SynchronousProposal> proposal;
     FindingShm<SynchronousStatus> status;
+    FindingShm<CommitWaitSample> commit_waits;
+    std::atomic<bool> commit_waits_wanted{false}; // set by a worker, which then wakes the health process
 
     std::atomic<FindingStamp> last_stamp{0};
     FindingStamp stamp() { return ++last_stamp; }

@@ -9,7 +9,7 @@
 namespace pgbalancer {
 
 void SynchronousRecorder::configure(const Config &config) {
-    wanted_mode_ = config.synchronous_mode;
+    wanted_mode_ = wanted_synchronous_mode(config);
     has_peers_ = config.use_watchdog;
 }
 
@@ -69,9 +69,7 @@ void SynchronousRecorder::note_replication_mode() {
 // Runs before a new primary is published, because a promise holds only for one primary on one timeline.
 void SynchronousRecorder::update_promise() {
     const SynchronousProposal proposal = cluster_.shared.synchronous().proposal.read();
-    if (owns_promise() &&
-        (promise_.is_managed || (wanted_mode_ != SynchronousMode::off && !cluster_.is_standby_cluster &&
-                                 (!has_peers_ || why_group_lacks_mode(cluster_.shared).empty())))) {
+    if (owns_promise() && (promise_.is_managed || (wanted_mode_ != SynchronousMode::automatic && may_manage()))) {
         if (!promise_.is_managed || promise_.primary != last_primary_address()) {
             change_promise({.is_managed = true});
         } else if (promise_.timeline != cluster_.lineage.history.timeline ||
@@ -87,6 +85,11 @@ void SynchronousRecorder::update_promise() {
         record_.author = proposal.number;
     }
     cluster_.shared.synchronous().record.write(record_);
+}
+
+bool SynchronousRecorder::may_manage() const {
+    return wanted_mode_ != SynchronousMode::off && !cluster_.is_standby_cluster &&
+           (!has_peers_ || why_group_lacks_mode(cluster_.shared).empty());
 }
 
 std::string SynchronousRecorder::last_primary_address() const {
@@ -139,7 +142,10 @@ void SynchronousRecorder::update_record() {
     const bool is_replaced = (cluster_.shared.hold() & kHoldFailover) != 0 ||
                              ((cluster_.shared.hold() & kHoldSwitchover) != 0 && names_node(successor) &&
                               successor != cluster_.id(cluster_.primary));
-    next.server = next.promise.is_managed && owns_promise() && !is_replaced ? cluster_.primary : -1;
+    next.is_automatic = wanted_mode_ == SynchronousMode::automatic;
+    // With `automatic`, the health process finds out whether the mode can begin, and proposes that.
+    const bool has_keeper = next.promise.is_managed || (next.is_automatic && may_manage());
+    next.server = has_keeper && owns_promise() && !is_replaced ? cluster_.primary : -1;
     next.is_wanted = wanted_mode_ != SynchronousMode::off;
     next.is_strict = wanted_mode_ == SynchronousMode::strict;
     if (std::exchange(record_, next) != next) {

@@ -28,6 +28,7 @@ class SynchronousRecorder {
   private:
     void judge_standbys(bool are_unknown);
     bool owns_promise() const { return !has_peers_ || cluster_.peer_role == PeerRole::leads; }
+    bool may_manage() const;
     std::string last_primary_address() const;
     void change_promise(const SynchronousPromise &next);
     void begin_revision();

@@ -45,7 +45,7 @@ ClusterOperations::ClusterOperations(const CurrentOperation::Parts &parts)
 std::string ClusterOperations::forecast() const { return report_forecast(shared_, config_); }
 
 std::string ClusterOperations::why_mode_is_refused(const Config &next) const {
-    if (config_.synchronous_mode != SynchronousMode::off || next.synchronous_mode == SynchronousMode::off ||
+    if (insists_on_synchronous_mode(config_) || !insists_on_synchronous_mode(next) ||
         commit_holders(shared_).needs_proof) {
         return {};
     }

@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "config/other_site.h"
 #include "failover/citus.h"
+#include "failover/commit_holders.h"
 #include "failover/conditions.h"
 
 #include <algorithm>
@@ -36,7 +37,7 @@ void SlotKeeper::check(bool may_run) {
 void SlotKeeper::check_slots() {
     const bool is_regular =
         nodes_.has_slots() || passes_on_replication_password(config_) || is_standby_cluster(config_);
-    if (!is_regular && config_.synchronous_mode == SynchronousMode::off) {
+    if (!is_regular && wanted_synchronous_mode(config_) == SynchronousMode::off) {
         if (runs_slots_) {
             control_.reset();
         }

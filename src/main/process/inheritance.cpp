@@ -83,6 +83,7 @@ uint32_t carry_manifest(StateArchive &archive, Inheritance &own) {
     archive.field(21, own.led_until_us);
     archive.field(22, own.defaults_digest);
     archive.field(23, own.disconnected);
+    archive.field(24, own.former_edition);
     return version;
 }
 

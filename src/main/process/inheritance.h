@@ -43,6 +43,9 @@ class KeptDescriptors {
     void finish();
 };
 
+// Counts the releases that have changed a default on which a running service may rely. See check_changed_defaults().
+inline constexpr uint32_t kDefaultsEdition = 1;
+
 struct Inheritance {
     // -- How the service was started. These three are also set without an upgrade.
     std::string program; // the path; an upgrade runs the file that is there then
@@ -52,6 +55,7 @@ struct Inheritance {
     // -- From the former program.
     int former_program = -1;
     std::string former_version;
+    uint32_t former_edition = 0;                            // its kDefaultsEdition
     ConfigLayers former_layers;                             // only the former program reads these
     std::vector<std::pair<std::string, std::string>> fixed; // the parameters that must keep these values
     std::string ssl_passphrase;

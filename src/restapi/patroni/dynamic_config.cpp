@@ -6,6 +6,7 @@
 #include "common/text.h"
 #include "config/server_parameters.h"
 #include "config/value_text.h"
+#include "failover/commit_holders.h"
 #include "restapi/patroni/patroni_api.h"
 #include "restapi/patroni/server_keys.h"
 
@@ -104,7 +105,7 @@ std::optional<bool> flag_in(const Json &document, std::string_view key) {
 // Returns the patch that makes these keys show the values in force. While the mode is off, kStrictKey is only stored.
 Json flags_in_force(const Json &document, const Config &config) {
     const auto shown = [](bool on) { return on ? Json(true) : Json(); };
-    const bool is_on = config.synchronous_mode != SynchronousMode::off;
+    const bool is_on = wanted_synchronous_mode(config) != SynchronousMode::off;
     const bool is_strict = config.synchronous_mode == SynchronousMode::strict;
     Json patch = Json::object();
     if (flag_in(document, kModeKey) != is_on) {

@@ -165,6 +165,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {632, false, {crash_server, restart_server, cut_replication}},
         {694, false, {request_promotion}}, // the leader is restored from a backup together with a standby
         {2166, false, {request_cancel}},   // a standby is restored from a backup between two samples of its position
+        {416, true},                       // the session of a lone pgbalancer's keeper outlives its connection
         {2765, true},                      // a starting primary is cut off just before startup_grace ends
         {9393},        // the successor is promoted by hand, and gets the timeline number of the returning primary
         {9768, true},  // a switchover goes back after its supervisor was killed, and the successor returns promoted

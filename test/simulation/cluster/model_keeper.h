@@ -48,6 +48,8 @@ class ModelKeeper {
         } else if (step.kind == SynchronousStep::reset) {
             send("");
             reset_standbys();
+        } else if (step.kind == SynchronousStep::claim) {
+            session_->is_watcher = false;
         }
         return step.kind != SynchronousStep::wait && step.kind != SynchronousStep::wake; // no model standby sleeps
     }
@@ -67,6 +69,7 @@ class ModelKeeper {
         }
         if (!session_) {
             session_ = network_.server(node).keepers.emplace_back(std::make_shared<KeeperSession>());
+            session_->is_watcher = keeper_.begins_as_watcher();
         }
         return true;
     }
@@ -96,9 +99,14 @@ class ModelKeeper {
                              .in_files = files.contains(kStandbyNames) ? files.at(kStandbyNames) : "",
                              .checkpointer_is_current = now_us >= primary.checkpoint_until_us ||
                                                         wrong_order_ == WrongOrder::holders_before_checkpointer,
+                             .is_watcher = session_->is_watcher,
                              .flushed_lsn = primary.last().end_lsn};
+        session_->asked_us = now_us;
         for (const auto &other : primary.keepers) {
-            if (other != session_ && wrong_order_ != WrongOrder::holders_before_rivals_end) {
+            const bool is_keeper = other != session_ && !other->is_watcher;
+            sample.sees_keeper = sample.sees_keeper || (is_keeper && now_us - other->asked_us < 3 * kSecond);
+            sample.keeper_works = sample.keeper_works || (is_keeper && other->asked_us > session_->began_us);
+            if (is_keeper && !session_->is_watcher && wrong_order_ != WrongOrder::holders_before_rivals_end) {
                 sample.has_rivals = other->has_ended = true;
             }
         }

@@ -81,6 +81,9 @@ struct DataDirectory {
 // A session of synchronous_mode. Its server and its client share it, because either may end first.
 struct KeeperSession {
     bool has_ended = false;
+    bool is_watcher = false;
+    int64_t began_us = now_us;
+    int64_t asked_us = 0;
     std::optional<std::string> change; // a value for ALTER SYSTEM that is on its way
     int64_t arrives_us = 0;
 };

@@ -39,7 +39,7 @@ enum class Script {
 
 struct Plan {
     unsigned seed;
-    bool is_managed = false;            // synchronous_mode is on or strict
+    bool is_managed = false;            // synchronous_mode is not off
     std::vector<Trouble> troubles = {}; // if set, only these occur, and more often
     WrongOrder wrong_order = WrongOrder::none;
     int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
@@ -66,7 +66,8 @@ class Scenario : protected Cluster {
         for (Machine &machine : machines_) {
             machine.network.misleads = has_peers() && seed % 8 == 0;
             machine.network.passes_commands = seed % 3 == 0;
-            machine.file.failover_require_stop = seed % 5 < 2;
+            machine.file.failover_require_stop = seed % 5 < 2 || usual_mode() == SynchronousMode::automatic;
+            machine.file.auto_recovery_lossless = usual_mode() == SynchronousMode::automatic;
             machine.wrong_order = plan.wrong_order;
             if (plan.has_slow_disks) {
                 machine.disk.make_slow(seed * 3 + static_cast<unsigned>(machine.file.pgbalancer_node_id));
@@ -129,7 +130,8 @@ class Scenario : protected Cluster {
     SynchronousMode usual_mode() const {
         return !is_managed_          ? SynchronousMode::off
                : plan_.seed % 17 < 5 ? SynchronousMode::strict
-                                     : SynchronousMode::on;
+               : plan_.seed % 17 < 8 ? SynchronousMode::on
+                                     : SynchronousMode::automatic;
     }
 
     // A configuration that `differs` lacks the last server, or numbers the servers in reverse.
@@ -160,6 +162,7 @@ class Scenario : protected Cluster {
         config.failover_command_timeout = std::chrono::seconds(4);
         config.failover_confirm_time = std::chrono::seconds(1);
         config.startup_grace = std::chrono::seconds(4);
+        config.shutdown_grace = {};
         return machine;
     }
 
@@ -452,7 +455,10 @@ class Scenario : protected Cluster {
 
     void change_mode(Config &file) {
         using enum SynchronousMode;
-        file.synchronous_mode = chance_.percent(10) ? off : chance_.percent(30) ? strict : on;
+        file.synchronous_mode = chance_.percent(10)         ? off
+                                : chance_.percent(30)       ? strict
+                                : usual_mode() == automatic ? automatic
+                                                            : on;
         file.synchronous_node_count = 1 + chance_.below(3);
         const char *tag = std::array{"", "", "nosync", "nofailover"}[chance_.below(4)];
         file.backends[chance_.below(file.backends.size())].tags = *NodeTags::parse(tag);

@@ -346,7 +346,7 @@ def test_a_failover_keeps_a_commit_that_a_late_worker_could_still_acknowledge(mo
     silent = threading.Event()
     with forwarded(old.host, old.port, silent=silent) as (_, port):
         settings = {"backend_port0": port, "health_check_timeout0": "2s", "backend_weight1": 5, "child_response_timeout": 0}
-        balancers = guards(count, **settings)
+        balancers = guards(count, failover_require_stop="off", **settings)
         await_condition(lambda: saved(balancers[0])["num_sync"] == 1, what="the synchronous standbys are known")
         with processes.stopped(balancers[-1].worker_pids()[0]):
             silent.set()
@@ -363,7 +363,7 @@ def test_a_failover_during_a_pause_does_not_wait_for_a_read_on_a_standby(moving,
     replicate_synchronously(moving)
     silent = threading.Event()
     with forwarded(moving.primary.host, moving.primary.port, silent=silent) as (_, port):
-        (balancer,) = guards(1, backend_port0=port, health_check_timeout0="2s")
+        (balancer,) = guards(1, backend_port0=port, health_check_timeout0="2s", failover_require_stop="off")
         await_condition(lambda: saved(balancer)["num_sync"] == 1, what="the synchronous standbys are known")
         with connected(balancer, "postgres") as reader:
             await_condition(lambda: reader.value("/*+ pgbalancer: node=2 */ SELECT pg_is_in_recovery()") == "t")

@@ -15,6 +15,7 @@ from support.waiting import ConditionNotMet, await_condition
 pytestmark = pytest.mark.pooler_only
 
 RECOVER = f"{pgbalancer_binary().with_name('pgbalancer-server')} recover"
+OVERWRITING = {"auto_recovery": "on", "auto_recovery_lossless": "off"}
 
 
 def replace_primary(moving, balancer):
@@ -41,7 +42,7 @@ def test_an_old_primary_is_recovered_but_not_in_maintenance(moving, guard):
 @pytest.mark.parametrize("wal", ["kept", pytest.param("removed", marks=pytest.mark.long)])
 def test_commits_on_the_old_primary_after_the_failover_are_overwritten_only_on_request(moving, guard, wal):
     old = moving.primary
-    balancer = guard(auto_recovery="on", recovery_command=RECOVER, **data_directories(moving))
+    balancer = guard(**OVERWRITING, recovery_command=RECOVER, **data_directories(moving))
     replace_primary(moving, balancer)
     assert balancer.command("ctl", "maintenance", "on").returncode == 0
     old.set(timezone="America/Anchorage", wal_keep_size=0)
@@ -130,7 +131,7 @@ def test_synchronous_mode_spares_commits_that_may_have_been_acknowledged(moving,
 def test_a_refusal_is_not_repeated(moving, guard):
     """A failure would be followed by a second attempt after 10 s."""
     old = moving.primary
-    balancer = guard(auto_recovery="on", recovery_command=RECOVER, **data_directories(moving))
+    balancer = guard(**OVERWRITING, recovery_command=RECOVER, **data_directories(moving))
     replace_primary(moving, balancer)
     ctl(balancer, "maintenance", "on")
     old.start()
@@ -181,7 +182,7 @@ def test_a_failed_recovery_is_tried_again(moving, guard, session_directory):
 def test_a_diverged_standby_is_recovered(moving, guard):
     """The old primary comes back as a standby, with a commit that the others lack."""
     old = moving.nodes[0]
-    balancer = guard(auto_recovery="on", recovery_command=RECOVER, failover_confirm_time="1h", **data_directories(moving))
+    balancer = guard(**OVERWRITING, recovery_command=RECOVER, failover_confirm_time="1h", **data_directories(moving))
     for standby in moving.standbys:
         standby.stop()
     old.query("INSERT INTO written VALUES (0)")

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from support.balancer import PgBalancer
-from support.moving_cluster import MovingCluster, await_outcome, demotion, end, held_ms, pid_in
+from support.balancer import DEFAULT_FAILOVER, PgBalancer
+from support.moving_cluster import MovingCluster, await_outcome, demotion, end, forecast, held_ms, pid_in
 from support.postgres import PostgresCluster
 from support.raw_client import ConnectionClosed, connected
 from support.routes import Routes, tag
@@ -353,6 +353,7 @@ def median_gap(session_directory, rounds: int, **settings) -> float:
         cluster = make_cluster(session_directory)
         balancer = PgBalancer(session_directory, cluster, **SETTINGS | {"max_pool": 32} | settings)
         try:
+            await_condition(lambda: forecast(balancer)["ready"], what="a failover is possible")
             writers, new, lost = lose_primary(cluster, balancer, cluster.primary.kill, count=32)
             writers.check_promises(until=lost + NOTICED)
             writers.check_books(new)
@@ -377,7 +378,7 @@ def test_the_gap_without_confirmation(session_directory):
 @pytest.mark.timeout(600)
 @pytest.mark.timed
 def test_the_gap_by_default(session_directory):
-    assert median_gap(session_directory, 5) <= 4
+    assert median_gap(session_directory, 5, **DEFAULT_FAILOVER) <= 4
 
 
 @pytest.mark.long

@@ -124,7 +124,7 @@ def cut_off(moving, guard):
 
 
 def test_a_silent_primary_that_feeds_a_standby_is_stopped_first(moving, cut_off):
-    balancer = cut_off(failover_require_stop="on")
+    balancer = cut_off()
     assert "failover_require_stop is on, and demote_command is not set" in await_outcome(balancer, "failover")
     moving.primary.query("INSERT INTO written VALUES (-1)")
     lock_file = moving.primary.data / "postmaster.pid"
@@ -217,7 +217,7 @@ def test_no_standby_diverges_from_a_stranger_at_the_address_of_the_primary(movin
         stack.callback(endpoint.stop)
         for _ in range(3):
             moving.primary.query("INSERT INTO written VALUES (0); SELECT pg_switch_wal()")
-        balancer = guard(backend_port0=endpoint.address[1], failover_confirm_time="1s", startup_grace="1s")
+        balancer = guard(backend_port0=endpoint.address[1], failover_confirm_time="1s", startup_grace="1s", failover_require_stop="off")
         await_successor(balancer, 1)
         endpoint.lead_to(stranger.primary)
         for standby in moving.standbys:  # a standby is compared again after a new login
@@ -228,7 +228,7 @@ def test_no_standby_diverges_from_a_stranger_at_the_address_of_the_primary(movin
 
 
 def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
-    balancer = cut_off(demote_command="false", backend_replication_port0=moving.primary.port)
+    balancer = cut_off(failover_require_stop="off", demote_command="false", backend_replication_port0=moving.primary.port)
     assert await_outcome(balancer, "failover").startswith("succeeded")
     assert "still receives WAL from it; the old primary is replaced without being stopped" in balancer.log_text()
 
@@ -257,7 +257,8 @@ def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(movi
         old.reload()
         end_senders = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication"
         await_condition(lambda: not old.query(end_senders) and "rejects" in other.log_text())
-    balancer = cut_off(failover_command=f"sh {script}", backend_tags2="nofailover", backend_replication_port0=old.port)
+    settings = {"failover_require_stop": "off", "backend_tags2": "nofailover", "backend_replication_port0": old.port}
+    balancer = cut_off(failover_command=f"sh {script}", **settings)
     await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") or outcomes(balancer, "failover"), 40)
     other.set(recovery_min_apply_delay=0)
     assert await_outcome(balancer, "failover").startswith("succeeded")
@@ -268,7 +269,7 @@ def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(movi
 
 
 def test_the_standbys_return_to_a_living_primary_if_the_promotion_fails(moving, cut_off):
-    balancer = cut_off(failover_command="false", backend_replication_port0=moving.primary.port)
+    balancer = cut_off(failover_require_stop="off", failover_command="false", backend_replication_port0=moving.primary.port)
     assert "failover_command" in await_outcome(balancer, "failover")
     assert balancer.command("ctl", "maintenance", "on").returncode == 0
     assert "disconnecting the standbys" in balancer.log_text()

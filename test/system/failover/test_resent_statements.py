@@ -60,7 +60,7 @@ def test_first_statements_run_exactly_once(moving, guard, stack, how):
     port = stack.enter_context(forwarded(primary.host, primary.port, silent=silent))[1] if how == "isolated" else primary.port
     # A fast shutdown ends the oldest session last, so no waiting statement gets the lock and runs on the old primary.
     holder = stack.enter_context(contextlib.closing(primary.connect()))
-    balancer = guard(**SETTINGS, backend_port0=port, backend_replication_port0=primary.port)
+    balancer = guard(**SETTINGS, backend_port0=port, backend_replication_port0=primary.port, failover_require_stop="off")
     cases = [
         (["BEGIN"], frontend.query(INSERT.format(0)), "C T"),
         (["SET search_path = public", "BEGIN"], frontend.query(INSERT.format(1)), "C T"),

@@ -188,7 +188,7 @@ def test_auto_recovery_rewinds_nodes_that_are_past_a_fork_of_the_other_site(site
     await_condition(lambda: site.shown() == ["quarantined"] * 2, 40, "both nodes are found past the fork")
     assert "bctl nodes recover 0" in balancer.command("status").stdout
 
-    balancer.write_conf(auto_recovery="on")
+    balancer.write_conf(auto_recovery="on", auto_recovery_lossless="off")
     balancer.reload()
     await_condition(lambda: sorted(site.shown()) == ["standby", "standby_leader"], 90, "both nodes are recovered")
     assert sites.cluster.await_same_rows("written", 30) == 2

@@ -38,7 +38,7 @@ from support.raw_client import connected
 from support.rest_client import RestClient, Scrape
 from support.server_settings import configure
 from support.speed_limits import speed_limit
-from support.synchronous_mode import await_health, await_holder, await_holders, holders, listed
+from support.synchronous_mode import KEEPER, await_health, await_holder, await_holders, await_samples, await_waiting_commit, holders, listed
 from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
 
@@ -46,8 +46,7 @@ pytestmark = pytest.mark.pooler_only
 
 two_servers = pytest.mark.parametrize("moving", [1], indirect=True, ids=["pair"])
 both_sizes = pytest.mark.parametrize("moving", [1, 2], indirect=True, ids=["pair", "three"])
-KEEPER = "pgbalancer synchronous_mode"
-FIRST = 'FIRST 1 ("server1")'
+FIRST = 'FIRST 1 ("server1", managed_by_pgbalancer)'
 
 
 @pytest.fixture
@@ -67,24 +66,9 @@ def writing(balancer):
         writers.await_done()
 
 
-def await_samples(primary, count: int = 8) -> None:
-    """Until pgbalancer has had that many chances to take a step."""
-    seen = set()
-
-    def enough() -> bool:
-        seen.update(primary.query(f"SELECT query_start FROM pg_stat_activity WHERE application_name = '{KEEPER}'"))
-        return len(seen) > count
-
-    await_condition(enough, 30, "the primary is sampled")
-
-
-def await_waiting_commit(primary) -> None:
-    await_condition(lambda: primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), what="a commit waits")
-
-
 @two_servers
 def test_the_manuals_example_makes_the_standby_synchronous(moving, guard):
-    balancer = guard()
+    balancer = guard(synchronous_mode=None)
     conf = balancer.directory / "pgbalancer.conf"
     conf.write_text(conf.read_text() + (ROOT / "doc" / "DATA_LOSS.md").read_text().split("```ini")[1].split("```")[0])
     balancer.reload()
@@ -343,7 +327,7 @@ def test_the_tags_and_the_count_choose_the_standbys(moving, guard):
     await_holders(balancer, 2)
     ctl(balancer, "set", "synchronous_node_count=3")
     await_holders(balancer, 1, 2)
-    assert listed(moving.primary) == 'FIRST 2 ("server1", "server2")'
+    assert listed(moving.primary) == 'FIRST 2 ("server1", "server2", managed_by_pgbalancer)'
     balancer.write_conf(backend_tags2="nosync=true")
     balancer.reload()
     await_condition(lambda: listed(moving.primary) == FIRST)

@@ -117,7 +117,7 @@ def test_a_failover_at_the_other_site_is_followed(sites):
 
 def test_wal_that_the_other_site_has_given_up_is_rewound(sites):
     a, b = sites.a, sites.b
-    sites.start(auto_recovery="on", failover_confirm_time="1h")
+    sites.start(auto_recovery="on", auto_recovery_lossless="off", failover_confirm_time="1h")
     end(a.nodes[1])
     a.nodes[0].query("INSERT INTO written VALUES (1)")
     await_condition(lambda: b.nodes[1].query("SELECT n FROM written"))
@@ -223,7 +223,7 @@ def test_sites_with_different_settings_swap(sites):
     b.await_shown("standby_leader", "standby")
     for active, passive in (a, b), (b, a):
         run(active, "site", "follow", passive.address)
-        assert ("turn synchronous_mode on" in run(passive, "site", "take-over")) == (passive is b)
+        assert ("was cleared" in run(passive, "site", "take-over")) == (passive is b)
         assert [listed(server) for server in b.nodes] == ["", ""]
         passive.balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
         used = "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'pgbalancer_site' AND active"

@@ -77,16 +77,14 @@ def test_an_option_answers_the_question(installation, servers, option):
     assert code == 0 and QUESTION not in shown and (PROMISE in shown) == (option == "--yes"), shown
 
 
-def test_without_a_terminal_failover_is_announced_and_gets_a_limit_for_the_lag(installation, servers):
+def test_without_a_terminal_failover_is_announced_with_what_it_can_lose(installation, servers):
     done = installation.init("--no-start", "--role=scripted", servers.uri())
-    assert done.returncode == 0 and PROMISE in done.stdout and "up to 16 MB" in done.stdout, done.stdout + done.stderr
-    limit = "failover_require_lag_below = '16MB'\n"
+    assert done.returncode == 0 and PROMISE in done.stdout and "every acknowledged commit" in done.stdout, done.stdout + done.stderr
     written = installation.conf.read_text()
-    assert limit in written
-    # An existing installation gets no limit.
-    installation.conf.write_text(written.replace(limit, ""))
-    again = installation.init("--no-start", servers.uri())
-    assert "any amount of WAL" in again.stdout and installation.conf.read_text() == written.replace(limit, "")
+    for choice, told in ("", "up to 16 MB"), ("failover_require_lag_below = 0\n", "any amount of WAL"):
+        chosen = written + "synchronous_mode = off\n" + choice
+        installation.conf.write_text(chosen)
+        assert told in installation.init("--no-start", servers.uri()).stdout and installation.conf.read_text() == chosen
 
 
 def test_without_failover_there_is_no_superuser_and_no_promotion(installation, session_directory):

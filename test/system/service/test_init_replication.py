@@ -5,9 +5,9 @@ import pytest
 pytestmark = pytest.mark.pooler_only
 
 
-def test_both_features_are_offered_and_can_be_added_later(installation, servers):
+def test_both_features_can_be_added_later(installation, servers):
     first = installation.init("--no-start", "--role=offered", servers.uri())
-    assert "--synchronous" in first.stdout and "--use-slots" in first.stdout, first.stdout + first.stderr
+    assert "every acknowledged commit" in first.stdout and "--use-slots" in first.stdout, first.stdout + first.stderr
     assert "synchronous_mode" not in installation.conf.read_text()
     refused = installation.init("--no-start", "--no-failover", "--synchronous")
     assert refused.returncode == 1 and "failover is off" in refused.stderr

@@ -13,7 +13,7 @@ from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-ADVISED = {"shutdown_grace": "30s", "failover_require_writable": "on", "auto_recovery": "on", "auto_recovery_lossless": "on"}
+ADVISED = {"failover_require_writable": "on", "auto_recovery": "on"}
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def test_a_new_installation_gets_the_settings_and_an_existing_one_gets_advice(si
     for said in checked.stderr, init(site, pair, "--no-start"):
         assert all(f"set {name} = {value}" in said for name, value in ADVISED.items()), said
     assert site.conf.read_text() == earlier
-    site.conf.write_text(earlier + "shutdown_grace = 0\nfailover_require_writable = off\nauto_recovery = off\n")
+    site.conf.write_text(earlier + "failover_require_writable = off\nauto_recovery = off\n")
     assert site.run("check", "--online").stderr == ""
 
 

@@ -517,7 +517,7 @@ def test_three_pgbalancers_with_the_watchdog(site, servers, pool, steps):
         write = "psql -h 192.0.2.100 -p 9999 -U app -c 'INSERT INTO written VALUES (1)' postgres"
         await_condition(lambda: servers[1].run(write, user="app"), 30)
         third.run("pgbalancer init")  # as in the recipes
-        assert third.settings()["failover_require_lag_below"] == "16MB"
+        assert third.settings()["failover_require_writable"] == "on"
         assert third.accepts_api_login("admin", password) and not third.accepts_api_login("admin", "wrong")
         for machine in pool, second, third:
             machine.run("pgbalancer stop -m fast")

@@ -13,6 +13,7 @@ import pytest
 
 from support import frontend as fe
 from support import processes
+from support.balancer import DEFAULT_FAILOVER
 from support.bctl import Bctl
 from support.cancels import count_canceled, start_sleeping
 from support.encryption import anybody
@@ -38,8 +39,10 @@ def installed(session_directory, make_balancer, authority):
 
     def make(release=None, **settings):
         program = install(session_directory.make("bin") / "pgbalancer", release and earlier(release))
-        made.append(make_balancer(**{"program": program, "ssl": "on", "ssl_cert": certificate, "ssl_key": key} | settings))
+        usual = {"program": program, "ssl": "on", "ssl_cert": certificate, "ssl_key": key} | (DEFAULT_FAILOVER if release else {})
+        made.append(make_balancer(**usual | settings))
         if release:
+            made[-1].write_conf(synchronous_mode="off")
             install(program)
         return made[-1]
 

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from psycopg.rows import dict_row
 
-from support.balancer import PgBalancer
+from support.balancer import DEFAULT_FAILOVER, PgBalancer
 from support.cancels import await_peers, count_canceled
 from support.credentials import SECRET, bearer, token, verifier
 from support.inspection import ctl
@@ -88,7 +88,7 @@ def await_members(peers: Peers) -> None:
 
 
 def test_peers_via_database_works_with_an_earlier_release(make_balancer, raw, session_directory):
-    settings = {"peers_via_database": "on", "num_init_children": 1}
+    settings = {"peers_via_database": "on", "num_init_children": 1} | DEFAULT_FAILOVER
     former, new = make_balancer(program=earlier(ONLY_X25519), **settings), make_balancer(**settings)
     limited = make_balancer(environment=without_x25519(session_directory.make("openssl")), **settings)
     await_peers(former, new, limited)
@@ -108,6 +108,7 @@ def test_the_files_of_each_release_open(session_directory, stack, pair, release)
         rest_api_auth="on",
         rest_api_secret_key=SECRET,
         start=False,
+        **DEFAULT_FAILOVER,
     )
     stack.callback(balancer.stop)
     users, keys = balancer.directory / "users", balancer.directory / "keys"
@@ -148,7 +149,7 @@ def test_the_files_of_each_release_open(session_directory, stack, pair, release)
 @pytest.mark.parametrize("release", FROM)
 def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_directory, pair, release):
     former = earlier(release)
-    peers = Peers(session_directory, pair, program=former, switchover_via_sql="on", **ADMIN)
+    peers = Peers(session_directory, pair, program=former, switchover_via_sql="on", **ADMIN | DEFAULT_FAILOVER)
     try:
         peers.start()
         await_members(peers)
@@ -168,6 +169,7 @@ def test_three_are_replaced_one_after_the_other_and_one_comes_back(session_direc
                     balancer = peers.balancers[number]
                     assert balancer.stop(signal.SIGTERM) == 0
                     balancer.program = program
+                    balancer.write_conf(synchronous_mode="off" if program == present else None)
                     balancer.start()
                     await_members(peers)
                     await_all_know(peers, agreed)
@@ -200,9 +202,28 @@ def test_three_of_the_last_release_keep_their_sessions_in_an_online_upgrade(sess
             assert client.execute("SELECT count(*) FROM scratch").fetchone() == (count,)
 
 
+def test_an_upgrade_stops_until_the_user_has_chosen_synchronous_mode(session_directory, pair, stack):
+    program = install(session_directory.make("bin") / "pgbalancer", earlier(RELEASES[-1]))
+    balancer = PgBalancer(session_directory, pair, program=program, **ADMIN | DEFAULT_FAILOVER)
+    stack.callback(balancer.stop)
+    client = stack.enter_context(balancer.connect(dbname="postgres"))
+    client.execute("CREATE TEMP TABLE scratch (n int)")
+    install(program)
+    stopped = balancer.command("upgrade")
+    assert stopped.returncode != 0 and not runs_installed_program(balancer) and listed(pair.primary) == ""
+    assert '"synchronous_mode = auto"' in stopped.stderr and '"synchronous_mode = off"' in stopped.stderr
+    balancer.write_conf(synchronous_mode="auto")
+    upgrade(balancer)
+    await_holders(balancer, 1)
+    balancer.write_conf(synchronous_mode=None)
+    upgrade(balancer)  # from now on, the default needs no line
+    await_holders(balancer, 1)
+    client.execute("TABLE scratch")
+
+
 def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(session_directory, pair):
     first = earlier(FIRST_RELEASE)
-    peers = Peers(session_directory, pair, wd_priority0=9)
+    peers = Peers(session_directory, pair, wd_priority0=9, **DEFAULT_FAILOVER)
     cluster = [
         {name: value for name, value in balancer.settings.items() if name.startswith(("use_w", "wd_", "hostname", "pgbalancer_"))}
         for balancer in peers.balancers
@@ -244,7 +265,7 @@ def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(sess
 
 def test_synchronous_mode_is_refused_until_all_members_are_updated(session_directory, pair):
     """The members keep the state files and watchdog directories of the earlier version."""
-    peers = Peers(session_directory, pair, program=earlier(WITHOUT_SYNCHRONOUS_MODE), **ADMIN)
+    peers = Peers(session_directory, pair, program=earlier(WITHOUT_SYNCHRONOUS_MODE), **ADMIN | DEFAULT_FAILOVER)
     try:
         peers.start()
         first = peers.balancers[0]
@@ -255,6 +276,7 @@ def test_synchronous_mode_is_refused_until_all_members_are_updated(session_direc
             assert refused.returncode != 0 and "synchronous_mode" in refused.stderr and listed(pair.primary) == ""
             balancer.stop()
             balancer.program = pgbalancer_binary()
+            balancer.write_conf(synchronous_mode="off")
             balancer.start()
             await_members(peers)
         ctl(first, "set", "synchronous_mode=on")

@@ -80,7 +80,7 @@ TEST(a_listed_standby_counts_only_with_the_whole_proof) {
 }
 
 TEST(the_record_gives_up_its_holders_before_the_list_changes) {
-    constexpr const char *kToOther = "record none; set FIRST 1 (\"b\"); ";
+    constexpr const char *kToOther = "record none; set FIRST 1 (\"b\", managed_by_pgbalancer); ";
     const auto stall = [](Scene &s) { s.sample.senders[1].flushed_lsn = ++s.sample.flushed_lsn; };
     const auto disconnect = [](Scene &s) { s.sample.senders.clear(); };
     const PolicyCase cases[] = {
@@ -95,7 +95,7 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
         {"delayed replay", [](Scene &s) { s.standbys[0].is_delayed = true; }, kToOther},
         {"a lower priority", [](Scene &s) { s.standbys[1].priority = 2; }, kToOther},
         {"a twin", [](Scene &s) { s.sample.senders.push_back({.pid = 3, .name = "A"}); },
-         "record none; record none; set FIRST 1 (\"b\"); "},
+         "record none; record none; set FIRST 1 (\"b\", managed_by_pgbalancer); "},
         {"the standbys may connect again", disconnect, "wake a; "},
         {"they do not", disconnect, "wake a; record none; set ; ", 20},
         {"strict",
@@ -104,7 +104,8 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
              s.sample.senders.clear();
          },
          "wake a; ", 20},
-        {"a change by hand", [](Scene &s) { s.sample.in_files = ""; }, "record none; set FIRST 1 (\"a\"); record a; "},
+        {"a change by hand", [](Scene &s) { s.sample.in_files = ""; },
+         "record none; set FIRST 1 (\"a\", managed_by_pgbalancer); record a; "},
         {"off", [](Scene &s) { s.mode = SynchronousMode::off; }, "record none; reset; record none; ", 3},
     };
     for (const PolicyCase &c : cases) {
@@ -123,7 +124,7 @@ TEST(a_new_session_stores_the_record_again_before_it_sets_the_list) {
                s.policy = {};
                s.is_own = false;
            },
-           "record none; set FIRST 1 (\"a\"); "},
+           "record none; set FIRST 1 (\"a\", managed_by_pgbalancer); "},
           scene);
 }
 
