@@ -180,6 +180,12 @@ void Worker::demand_sample() {
     }
 }
 
+void Worker::demand_commit_waits() {
+    if (!shared().synchronous().commit_waits_wanted.exchange(true)) {
+        send_wakeup(context_.position_wakeups.to_health);
+    }
+}
+
 void Worker::note_missed_standby() {
     if (!table_marks_.read_missed_standby.load() && !table_marks_.read_missed_standby.exchange(true)) {
         send_wakeup(context_.position_wakeups.to_health);

@@ -193,6 +193,7 @@ class Worker {
     void want_sample() { wants_sample_ = true; }
     // Has the positions sampled as soon as possible, because a client waits for them.
     void demand_sample();
+    void demand_commit_waits(); // see CommitWaits
     // Notes that no standby was known to be fresh enough for a read, so that the positions are sampled more often.
     void note_missed_standby();
     const RedirectPreferences &preferences() const { return preferences_; }

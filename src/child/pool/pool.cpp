@@ -28,8 +28,8 @@ inline bool is_best_choice(ServerConnection &last, const Borrower &waiter) {
 } // namespace
 
 Pools::Pools(Worker &worker, Borrowers &borrowers, int slots, int wakeup)
-    : worker_(worker), borrowers_(borrowers), cancels_(worker), shutdown_check_(worker), held_replies_(*this, wakeup),
-      closing_(*this, slots), pools_(worker),
+    : worker_(worker), borrowers_(borrowers), cancels_(worker, commit_waits_), shutdown_check_(worker),
+      held_replies_(*this, wakeup), closing_(*this, slots), pools_(worker),
       places_(worker.shared(), worker.index(),
               // A full inbox wakes the worker too.
               [this](int other) { (void)worker_.send_to_worker(other, ControlType::wake_up, {}, -1); }),

@@ -50,6 +50,7 @@ class Pools {
     CancelRequests &cancels() { return cancels_; }
     ClosingConnections &closing() { return closing_; }
     ShutdownCheck &shutdown_check() { return shutdown_check_; }
+    CommitWaits &commit_waits() { return commit_waits_; }
     HeldReplies &held_replies() { return held_replies_; }
     LoginChecks &login_checks() { return login_checks_; }
     AuthQuery &auth_query() { return auth_query_; }
@@ -414,6 +415,7 @@ class Pools {
     Borrowers &borrowers_;
     int primary_ = -1;
     bool has_standby_leader_ = false; // as at the last on_nodes_changed()
+    CommitWaits commit_waits_{*this};
     CancelRequests cancels_;
     ShutdownCheck shutdown_check_;
     HeldReplies held_replies_;

@@ -4,6 +4,7 @@
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "common/clock.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -106,12 +107,34 @@ bool CancelRequests::start(int node, int fd, const ResolvedAddress &address, con
     Request &request = add(node, key);
     request.server = server;
     request.connector = std::move(connector);
-    if (!request.connect_to(address)) {
+    if (commit_waits_.may_wait(node)) {
+        request.address = address;
+        request.asks_since_us = monotonic_now_us();
+        request.asking.arm<&Request::connect_unless_waiting>(worker_.loop(), std::chrono::milliseconds(0), &request);
+    } else if (!request.connect_to(address)) {
         log_at(LogLevel::warning, "could not forward a cancel request: {}", strerror(errno));
         requests_.pop_back();
         return false;
     }
     return true;
+}
+
+void CancelRequests::Request::connect_unless_waiting() {
+    const uint32_t pid = server != nullptr ? server->server_pid() : key.pid;
+    const CommitWaits::Process process = owner->commit_waits_.find(node, pid, asks_since_us);
+    if (process == CommitWaits::Process::not_known_yet) {
+        asking.arm<&Request::connect_unless_waiting>(owner->worker_.loop(), CommitWaits::kPoll, this);
+        return;
+    }
+    asks_since_us = 0;
+    if (server != nullptr && process == CommitWaits::Process::waits) {
+        server->set_cancel_again(owner->worker_.now_ms() + kCancelAgainMs); // more work may follow the commit
+    } else if (server != nullptr) {
+        server->doubt_commits(CommitDoubt::Cause::request);
+    }
+    if (process == CommitWaits::Process::waits || !connect_to(address)) {
+        owner->finish(*this);
+    }
 }
 
 // Replaces the current connection attempt. On failure, returns false with errno set, and leaves that attempt alone.
@@ -229,6 +252,7 @@ void CancelRequests::Request::write() {
 void CancelRequests::finish(Request &request) {
     request.done = true;
     request.resolving.cancel();
+    request.asking.disarm();
     request.io.disarm();
     request.tls.reset();
     request.fd.reset();
@@ -258,7 +282,8 @@ void CancelRequests::tick(int64_t now_ms) {
                 request.server->mark_stale();
             }
             finish(request);
-        } else if (!request.done && !request.accepted && now_ms >= request.next_address_ms) {
+        } else if (!request.done && !request.accepted && request.asks_since_us == 0 &&
+                   now_ms >= request.next_address_ms) {
             request.try_other_address();
         }
     }

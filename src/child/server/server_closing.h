@@ -4,6 +4,7 @@
 #pragma once
 
 #include "child/protocol/tls_stream.h"
+#include "child/server/commit_waits.h"
 #include "child/server/server_login.h"
 #include "common/event_loop.h"
 #include "common/tcp_timeouts.h"
@@ -32,9 +33,10 @@ class Worker;
 //
 // A request goes to the address of the target connection. If that address accepts no connection, the other addresses
 // of the node's host name are tried. Another server that gets the request ignores it, because the key is not its own.
+// No request goes to a process whose commit waits for a standby; see commit_waits.h.
 class CancelRequests {
   public:
-    explicit CancelRequests(Worker &worker) : worker_(worker) {}
+    CancelRequests(Worker &worker, CommitWaits &commit_waits) : worker_(worker), commit_waits_(commit_waits) {}
     CancelRequests(const CancelRequests &) = delete;
     CancelRequests &operator=(const CancelRequests &) = delete;
 
@@ -76,12 +78,15 @@ class CancelRequests {
         TlsConnectorRef connector;
         CancelSender sender;
         IoEvent io;
+        int64_t asks_since_us = 0; // not 0 while it is open whether the request may be sent
+        TimerEvent asking;
         std::unique_ptr<TlsNegotiation> encryption; // set during the TLS negotiation
         std::unique_ptr<TlsStream> tls;             // null if the request is not encrypted
         enum class Lookup : uint8_t { none, pending, done } lookup = Lookup::none; // of other_addresses
         bool accepted = false;
         bool sent = false;
         bool done = false;
+        void connect_unless_waiting();
         bool connect_to(const ResolvedAddress &to);
         void try_other_address();
         void on_addresses(const DnsClient::Addresses &found);
@@ -96,6 +101,7 @@ class CancelRequests {
     void finish(Request &request);
 
     Worker &worker_;
+    CommitWaits &commit_waits_;
     std::list<Request> requests_;
 };
 

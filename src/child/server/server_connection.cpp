@@ -182,6 +182,9 @@ void ServerConnection::time_out() {
 
 void ServerConnection::on_input(std::string_view fresh) {
     bump(pool_.counters().server_bytes, fresh.size());
+    if (doubt_.cause != CommitDoubt::Cause::none) [[unlikely]] {
+        doubt_.input_us = monotonic_now_us();
+    }
     if (cancel_in_flight() && state_ == State::leased) {
         // Hold the reply until cancel_finished(). Otherwise the signal could cancel the client's next statement.
         in_.append(fresh);
@@ -319,7 +322,7 @@ void ServerConnection::read_buffered(std::string_view fresh) {
 }
 
 void ServerConnection::resume_reading() {
-    if (state_ != State::closed && state_ >= State::authenticating) {
+    if (state_ != State::closed && state_ >= State::authenticating && doubt_.withheld_us == 0) {
         wait_for(blocked() ? EV_READ | EV_WRITE : EV_READ);
     }
 }
@@ -500,6 +503,7 @@ void ServerConnection::end_lease() {
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
     batch_began_ms_ = block_began_ms_ = waited_until_ms_ = cancel_again_ms_ = 0;
+    doubt_ = {};
     reset_lease_state();
     resume_reading();
     publish_lease();
@@ -626,6 +630,13 @@ void ServerConnection::cancel_finished() {
         worker_.write_mandate().refresh(); // check the write mandate before forwarding, as in on_input()
     }
     resume();
+}
+
+void ServerConnection::doubt_commits(CommitDoubt::Cause cause) {
+    if (session_ != nullptr && doubt_.cause < cause) {
+        doubt_.cause = cause;
+        doubt_.input_us = monotonic_now_us();
+    }
 }
 
 bool ServerConnection::is_pinned() const { return session_ != nullptr ? session_->pins() != kNotPinned : is_shared(); }

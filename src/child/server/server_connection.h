@@ -11,6 +11,7 @@
 #include "child/protocol/endpoint.h"
 #include "child/protocol/tls_context.h"
 #include "child/protocol/wire.h"
+#include "child/server/commit_waits.h"
 #include "child/server/connection_state.h"
 #include "child/server/owed_replies.h"
 #include "child/server/own_queries.h"
@@ -186,6 +187,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
     void cancel_started() { cancels_in_flight_++; }
     void cancel_finished();
+    // A cancel request may have ended a commit's wait for the standbys.
+    void doubt_commits(CommitDoubt::Cause cause);
     // When the running batch ended its wait for this connection, or for the end of a hold; 0 if it has not waited.
     int64_t waited_until_ms() const { return waited_until_ms_; }
     // When the cancel request for the running batch is to be repeated; 0 if it is not.
@@ -450,7 +453,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     [[gnu::cold]] void pass_notification(std::string_view body, bool for_client);
     bool accept(Violation violation);
     void count_batch();
-    bool is_exit_warning(std::string_view body) const;
+    bool is_exit_warning(const ServerReport &report) const;
+    bool takes_warning(std::string_view body);
+    bool withholds_commit(char type, std::string_view body);
     void settle_local_replies();
     ClientStatements *clients() const; // the leasing session's statements; null if there is no session
 
@@ -518,6 +523,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     int64_t block_began_ms_ = 0;
     int64_t waited_until_ms_ = 0;
     int64_t cancel_again_ms_ = 0;
+    CommitDoubt doubt_;
     uint32_t ahead_ = 0;      // unanswered requests that were sent ahead
     uint32_t conditions_ = 0; // statements of a Placement::condition that have not completed
     OwnQueries own_queries_;

@@ -17,6 +17,7 @@ namespace {
 // Size limit for messages that must be parsed whole. PostgreSQL's largest is a RowDescription of 1600 columns.
 constexpr size_t kMaxWholeBytes = 1 << 20;
 constexpr size_t kMaxErrorHead = 65536;
+constexpr size_t kMaxWarningBytes = 2048; // the warnings that pgbalancer looks for are shorter in every language
 constexpr uint32_t kMaxMessageLength = 0x40000000;
 
 constexpr char kSync[] = {'S', 0, 0, 0, 4};
@@ -115,7 +116,10 @@ size_t ServerConnection::take_message(std::string_view data) {
         }
     }
     if (header.type == 'N' && !ours) {
-        if (whole && is_exit_warning(data.substr(kHeaderBytes, header.body()))) {
+        if (!whole && header.total() <= kMaxWarningBytes && !expected().empty()) {
+            return 0;
+        }
+        if (whole && takes_warning(data.substr(kHeaderBytes, header.body()))) {
             return header.total();
         }
         if (holder != nullptr && holder->holds(header.total())) {
@@ -147,6 +151,11 @@ size_t ServerConnection::take_message(std::string_view data) {
             protocol_violation("message too long");
         }
         return 0;
+    }
+    if (doubt_.cause != CommitDoubt::Cause::none && for_client) [[unlikely]] {
+        if (withholds_commit(header.type, data.substr(kHeaderBytes, header.body()))) {
+            return 0;
+        }
     }
     take_whole(header.type, data.substr(0, header.total()), for_client);
     return header.total();
@@ -189,11 +198,43 @@ void ServerConnection::take_whole(char type, std::string_view message, bool for_
     }
 }
 
+// Returns true if the notice is for pgbalancer, and not for the client.
+bool ServerConnection::takes_warning(std::string_view body) {
+    const ServerReport report = read_report(body);
+    if (report.routine == "SyncRepWaitForLSN" && report.sqlstate == "01000" && node_ != kPlainNode) {
+        doubt_commits(CommitDoubt::Cause::warning);
+        return true;
+    }
+    return is_exit_warning(report);
+}
+
+// Returns true if the message reports a commit that the standbys may lack. The connection may then be closed. Outside a
+// block only ReadyForQuery is sure to follow the commit, and the loss of the server before it counts as unknown too.
+bool ServerConnection::withholds_commit(char type, std::string_view body) {
+    if (type == 'C' || type == 'E') {
+        doubt_.has_failed = type == 'E' || body.starts_with("ROLLBACK");
+    }
+    const bool reports_commit = type == 'C' ? body.starts_with("COMMIT") || body.starts_with("PREPARE TRANSACTION")
+                                            : type == 'Z' && body == "I" && !doubt_.has_failed;
+    const CommitWaits::Verdict verdict =
+        reports_commit ? pools_.commit_waits().judge(*this, doubt_) : CommitWaits::Verdict::forward;
+    if (verdict == CommitWaits::Verdict::unknown_outcome) {
+        log_at(LogLevel::warning, "{}: no standby is known to have a commit of server process {}, which was canceled",
+               server_name(), server_pid_);
+        give_up();
+    } else if (verdict == CommitWaits::Verdict::withhold) {
+        wait_for(blocked() ? EV_WRITE : short{0});
+    } else if (type == 'Z') {
+        doubt_.has_failed = false;
+        doubt_.cause = expected().size() == 1 ? CommitDoubt::Cause::none : doubt_.cause;
+    }
+    return verdict != CommitWaits::Verdict::forward;
+}
+
 // True for the warning that each server process sends before it exits after a crash or an immediate shutdown, but only
 // if the session survives. That warning is not forwarded, because the client's own connection stays open.
 // Also tells the health process of the crash, because a quick recovery can fall between two health checks.
-bool ServerConnection::is_exit_warning(std::string_view body) const {
-    const ServerReport report = read_report(body);
+bool ServerConnection::is_exit_warning(const ServerReport &report) const {
     const bool has_crashed = report.routine == "quickdie"; // a user can RAISE the SQLSTATE, but not from this routine
     if (has_crashed) {
         worker_.shared().waits().crashed_node = node();

@@ -105,10 +105,10 @@ void CommitSampler::Budget::note_query(int64_t now_us) {
         std::clamp(slow_spent_until_us, now_us, now_us + kSlowBurstQueries * kSlowSpacingUs) + kSlowSpacingUs;
 }
 
-CommitSampler::CommitSampler(EventLoop &loop, const SharedState &shared, const PositionTable &table,
-                             const Servers &servers, int wakeup)
-    : loop_(loop), shared_(shared), marks_(shared.table_marks()), table_(table), servers_(servers), wakeup_(wakeup),
-      budgets_(table.positions().size()) {
+CommitSampler::CommitSampler(EventLoop &loop, SharedState &shared, const PositionTable &table, const Servers &servers,
+                             int wakeup)
+    : loop_(loop), shared_(shared), marks_(shared.table_marks()), table_(table), servers_(servers),
+      waits_(shared.synchronous()), wakeup_(wakeup), budgets_(table.positions().size()) {
     if (wakeup_ >= 0) {
         wakeup_event_.arm<&CommitSampler::on_wakeup>(loop_, wakeup_, EV_READ, this);
     }
@@ -139,6 +139,9 @@ void CommitSampler::on_period() {
 
 void CommitSampler::send_due_queries() {
     timer_.disarm();
+    if (table_.primary() >= 0) {
+        waits_.ask_if_wanted(primary(), table_.primary());
+    }
     if (!table_.has_following_standby()) {
         return; // the requests stay set, so the workers send no more wakeups
     }

@@ -11,6 +11,7 @@
 #pragma once
 
 #include "common/event_loop.h"
+#include "health/replication/commit_wait_sampler.h"
 #include "health/replication/node_servers.h"
 #include "health/replication/position_table.h"
 #include "shm/shared_state.h"
@@ -28,8 +29,7 @@ class CommitSampler {
     using Servers = std::vector<std::unique_ptr<NodeServers>>;
 
     // Keeps all references. `wakeup` is PositionWakeups::to_health.
-    CommitSampler(EventLoop &loop, const SharedState &shared, const PositionTable &table, const Servers &servers,
-                  int wakeup);
+    CommitSampler(EventLoop &loop, SharedState &shared, const PositionTable &table, const Servers &servers, int wakeup);
 
     // If all reads are strict, commits cause no queries while no client reads.
     void configure(bool are_all_reads_strict) { are_all_reads_strict_ = are_all_reads_strict; }
@@ -68,6 +68,7 @@ class CommitSampler {
     TableMarksShm &marks_;
     const PositionTable &table_;
     const Servers &servers_;
+    CommitWaitSampler waits_; // shares the wakeup
     int wakeup_;
     IoEvent wakeup_event_;
     TimerEvent timer_;
