@@ -322,6 +322,12 @@ void WatchdogCore::follow_engine() {
     }
     const bool elected = engine->role() == Consensus::Role::leader && !is_barred();
     if (!elected || engine->term() != mandate_.term()) {
+        if (leads() && !leaving_) {
+            log_at(LogLevel::notice, "this pgbalancer has stopped leading: {}",
+                   is_barred()                         ? "its state is in doubt"
+                   : engine->term() != mandate_.term() ? "another member has begun an election"
+                                                       : "no majority has answered in time");
+        }
         mandate_.end();
         step_down_.end();
         confirmed_ = false;
