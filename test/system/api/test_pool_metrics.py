@@ -22,6 +22,14 @@ def by_label(balancer, name: str, database: str) -> dict[str, float]:
     return {sample.split('"')[-2]: value for sample, value in samples.items() if sample.startswith(start) and value}
 
 
+def await_states(balancer, dbname, **states: int) -> None:
+    def counted() -> bool:
+        assert by_label(balancer, "pool_clients", dbname) == states
+        return True
+
+    await_condition(counted)
+
+
 def test_clients_are_counted_by_state(make_balancer, dbname):
     balancer = make_balancer(num_init_children=1, max_pool=3)
     rest = RestClient(balancer.rest_port)
@@ -30,12 +38,11 @@ def test_clients_are_counted_by_state(make_balancer, dbname):
         listener.query("LISTEN news")
         holder.query("BEGIN; SELECT pg_advisory_xact_lock(1)")
         locked.send(fe.query("SELECT pg_advisory_xact_lock(1)"))
-        await_condition(lambda: by_label(balancer, "pool_clients", dbname).get("active") == 1)
+        await_states(balancer, dbname, pinned=1, idle_in_transaction=1, active=1, idle=3)
         queued.send(fe.query("SELECT 1"))
         # A login with new settings needs a server connection too.
         stack.enter_context(RawClient(balancer)).send(fe.startup({"user": "app", "database": dbname, "work_mem": "5MB"}))
-        states = {"pinned": 1, "idle_in_transaction": 1, "active": 1, "waiting": 2, "idle": 2}
-        await_condition(lambda: by_label(balancer, "pool_clients", dbname) == states)
+        await_states(balancer, dbname, pinned=1, idle_in_transaction=1, active=1, waiting=2, idle=2)
         assert by_label(balancer, "pool_pinned_connections", dbname) == {"listen": 1}
         assert [Scrape(rest).sum("pgbalancer_clients", f'"{state}"') for state in ("active", "waiting", "idle")] == [3, 2, 2]
 
