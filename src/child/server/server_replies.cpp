@@ -17,7 +17,7 @@ namespace {
 // Size limit for messages that must be parsed whole. PostgreSQL's largest is a RowDescription of 1600 columns.
 constexpr size_t kMaxWholeBytes = 1 << 20;
 constexpr size_t kMaxErrorHead = 65536;
-constexpr size_t kMaxWarningBytes = 2048; // the warnings that pgbalancer looks for are shorter in every language
+constexpr size_t kMaxKnownWarningBytes = 2048; // the warnings that pgbalancer looks for are shorter in every language
 constexpr uint32_t kMaxMessageLength = 0x40000000;
 
 constexpr char kSync[] = {'S', 0, 0, 0, 4};
@@ -116,7 +116,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         }
     }
     if (header.type == 'N' && !ours) {
-        if (!whole && header.total() <= kMaxWarningBytes && !expected().empty()) {
+        if (!whole && header.total() <= kMaxKnownWarningBytes && !expected().empty()) {
             return 0;
         }
         if (whole && takes_warning(data.substr(kHeaderBytes, header.body()))) {
