@@ -269,6 +269,24 @@ bool answer_console_command(Session &session, std::string_view text) {
     return true;
 }
 
+// pg_dump asks this only to leave out the rows of unlogged tables, which it does without a word. With the answer of a
+// primary, it fails at such a table and names it, unless the user has given --no-unlogged-table-data.
+bool answer_dump_on_standby(Session &session, std::string_view text) {
+    const std::string *name = session.settings.application_name();
+    if (text != "SELECT pg_catalog.pg_is_in_recovery()" || name == nullptr || *name != "pg_dump" ||
+        session.transaction.failed() || !may_answer_here(session)) {
+        return false;
+    }
+    constexpr uint32_t kBoolType = 16;
+    std::string out;
+    MessageWriter w(out);
+    w.begin('T').u16(1).string("pg_is_in_recovery").u32(0).u16(0).u32(kBoolType).u16(1).u32(UINT32_MAX).u16(0).end();
+    w.begin('D').u16(1).u32(1).bytes("f").end();
+    append_command_complete(out, "SELECT 1");
+    send_answer(session, std::move(out), session.transaction_status());
+    return true;
+}
+
 bool answer_deallocate(Session &session, const StatementRef &statement) {
     const NamedStatement *named = deallocated_here(session, statement->what());
     if (named == nullptr) {

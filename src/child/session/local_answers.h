@@ -24,6 +24,7 @@ bool may_answer_here(const Session &session);
 bool awaits_answers(Session &session);
 bool server_must_answer(const Session &session);
 bool answer_console_command(Session &session, std::string_view text);
+[[gnu::cold]] bool answer_dump_on_standby(Session &session, std::string_view text);
 bool answer_deallocate(Session &session, const StatementRef &statement);
 bool may_be_command_batch(const Session &session, std::string_view parse);
 std::optional<size_t> on_command_batch(Session &session, std::string_view data);

@@ -258,6 +258,9 @@ bool Session::on_query(std::string_view message) {
         answer_console_command(*this, text)) {
         return true; // SHOW POOL_… and EXPLAIN ROUTE are not SQL, so they are not classified
     }
+    if (pool_->is_for_standbys() && answer_dump_on_standby(*this, text)) [[unlikely]] {
+        return true;
+    }
     if (server_ != nullptr && server_->skipping()) {
         server_->send(message); // the server ignores the Query until Sync, as on a direct connection
         return true;

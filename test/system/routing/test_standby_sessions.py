@@ -126,6 +126,16 @@ def test_all_jobs_of_a_parallel_dump_use_one_standby(start, trio, tmp_path, mode
         assert [any("COPY public.t0" in server.log_text() for server in part) for part in ([trio.primary], trio.standbys)] == [False, True]
 
 
+@both_modes
+def test_a_dump_leaves_out_unlogged_rows_only_with_consent(start, trio, mode):
+    with trio.database("dumped") as dbname:
+        trio.primary.query("CREATE TABLE kept AS SELECT 'logged row'; CREATE UNLOGGED TABLE cache AS SELECT 1", dbname=dbname, user="app")
+        dump = [postgres_program("pg_dump"), start(pool_mode=mode).conninfo(dbname=dbname)]
+        refused = subprocess.run(dump, capture_output=True, text=True, timeout=60)
+        assert refused.returncode != 0 and "unlogged" in refused.stderr and "public.cache" in refused.stderr
+        assert "logged row" in subprocess.check_output([*dump, "--no-unlogged-table-data"], text=True, timeout=60)
+
+
 def test_explain_route_and_the_reports_name_the_standby(start, trio, log_in):
     session = log_in(start(backend_weight1=0), options="-c pgbalancer.report_route=on")
     assert read(session, fe.query(COUNTER))[1:] == ("standby", "balanced")
