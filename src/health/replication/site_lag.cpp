@@ -3,6 +3,7 @@
 #include "failover/history.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -18,9 +19,7 @@ void SiteLag::take_site(uint64_t lsn, uint32_t timeline, int64_t time_us) {
         return;
     }
     if (timeline != timeline_) {
-        history_.clear();
-        former_lsn_ = lsn_;
-        former_us_ = time_us_;
+        former_ = std::exchange(history_, {});
     }
     history_.add(lsn, time_us);
     lsn_ = lsn;
@@ -61,7 +60,7 @@ uint64_t SiteLag::comparable_lsn(const Node &node) const {
 }
 
 void SiteLag::compare(Node &node) const {
-    const int64_t former_us = node.replayed_lsn >= former_lsn_ ? former_us_ : 0;
+    const int64_t former_us = former_.time_of(node.replayed_lsn);
     if (const int64_t time_us = std::max(history_.time_of(comparable_lsn(node)), former_us); time_us != 0) {
         node.fresh_until_us = std::max(node.fresh_until_us, {time_us});
     }

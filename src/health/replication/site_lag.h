@@ -45,8 +45,7 @@ class SiteLag {
     uint64_t lsn_ = 0;
     uint32_t timeline_ = 0;
     int64_t time_us_ = 0;
-    uint64_t former_lsn_ = 0; // the last sample before the timeline changed
-    int64_t former_us_ = 0;
+    PositionHistory former_; // the samples before the timeline changed
 };
 
 } // namespace pgbalancer

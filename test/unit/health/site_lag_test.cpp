@@ -33,6 +33,7 @@ TEST(the_lag_follows_from_the_positions_of_both_sites) {
         {"nothing is known", {}, 500, -1, -1, -1, true},
         {"ahead on the former timeline", {{500, 1, 20}, {450, 2, 100}}, 500, 80, 80, -1, true},
         {"not yet on the new timeline", {{500, 0, 97}, {600, 2, 100}}, 500, -1, 3, 100, false},
+        {"first seen after a takeover there", {{500, 0, 97}, {550, 0, 98}, {600, 2, 100}}, 500, -1, 3, 100, false},
         {"ahead of a site without a primary", {{450, 0, 100}}, 500, -1, 0, 0, false},
         {"a partly flushed record", {{8192, 1, 100}}, 8000, 900, 0, 0, false, 8192},
     };
