@@ -14,7 +14,7 @@ class ConditionNotMet(AssertionError):
 def await_condition(condition, deadline: float = 10.0, what: str = "", interval: float = 0.01):
     """Calls condition() until it returns something true, and returns that; ConditionNotMet after `deadline` seconds.
 
-    An AssertionError inside the condition counts as "not yet" and is shown if time runs out.
+    An AssertionError or a missing file inside the condition counts as "not yet", and is shown if time runs out.
     """
     deadline *= PATIENCE
     end = time.monotonic() + deadline
@@ -25,7 +25,7 @@ def await_condition(condition, deadline: float = 10.0, what: str = "", interval:
             last = value
             if value:
                 return value
-        except AssertionError as error:
+        except (AssertionError, FileNotFoundError) as error:
             last = error
         if time.monotonic() >= end:
             name = what or getattr(condition, "__name__", "condition")

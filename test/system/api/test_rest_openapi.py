@@ -95,6 +95,7 @@ def managed(session_directory, moving):
     balancer = PgBalancer(session_directory, moving, **ADMIN | settings)
     yield balancer
     balancer.stop()
+    print(balancer.log_text()[-8000:], moving.nodes[0].log_text()[-2000:])  # shown if the test has failed
 
 
 def test_200(description, moving, managed):
@@ -147,7 +148,7 @@ def test_200(description, moving, managed):
         assert do("POST", "/operations/cancel", {"operation_id": waiting["operation_id"]})["primary_node"] == 0
     do("POST", "/nodes/{id}/promote", id=1, query="?wait=60")
     moving.await_roles("standby", "primary", "standby")
-    end(moving.nodes[1])
+    end(moving.nodes[1], signal.SIGINT)  # both standbys get all WAL, so node 0 can follow node 2
     await_condition(lambda: rest.get(API + "/health/primary").status == 503, 20, "the primary is lost")
     successor = do("POST", "/failover/promote", {"force": True, "node_id": 2}, query="?wait=60")["new_primary"]
     assert successor == 2
