@@ -15,7 +15,11 @@ constexpr int64_t kAlertUs = 300'000; // after a node has changed, samples follo
 } // namespace
 
 int SynchronousKeeper::server() {
-    const int node = shared_.synchronous().record.read().server;
+    const SynchronousRecord record = shared_.synchronous().record.read();
+    if (!record.is_automatic && std::exchange(status_.is_second, false)) {
+        shared_.synchronous().status.write(status_);
+    }
+    const int node = record.server;
     // A node that a reload has just added may not be in this process's configuration yet.
     server_ = node >= 0 && node < std::ssize(config_.backends) && !config_.backends[node].removed ? node : -1;
     return server_;

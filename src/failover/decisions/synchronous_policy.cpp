@@ -17,6 +17,7 @@ constexpr int64_t kStallUs = 3'000'000;   // a listed standby that confirms noth
 constexpr int64_t kCatchUpUs = 1'000'000; // a standby is listed only if it receives new WAL within this time
 constexpr int64_t kReloadUs = 2'000'000;  // a list that is not loaded after this time is set again
 constexpr int64_t kSignalUs = 50'000;     // time for a sleeping server process to take up a reload
+constexpr int64_t kKeeperReturnUs = 5'000'000;
 constexpr size_t kMaxNameBytes = 63;
 
 bool can_be_listed(const StandbyFacts &standby) {
@@ -93,15 +94,18 @@ std::optional<SynchronousStep> SynchronousPolicy::yield(const Input &input) {
         return list != input.stored.list.view() && list != replaced_list_ && parse_synchronous_names(list).is_operators;
     };
     const bool may_yield = input.mode == SynchronousMode::automatic;
-    if (may_yield && sample.is_watcher && sample.sees_keeper && !sample.keeper_works) {
+    // A keeper that lost its session, as when the primary restarted, gets time to return.
+    const SynchronousNames loaded = parse_synchronous_names(sample.list);
+    const bool is_others_list = !input.stored.is_managed && loaded.is_managed();
+    keeper_seen_us_ = sample.sees_keeper || !keeper_seen_us_ ? sample.time_us : *keeper_seen_us_;
+    const bool may_return = is_others_list && sample.time_us - *keeper_seen_us_ < kKeeperReturnUs;
+    if (may_yield && sample.is_watcher && (sample.sees_keeper ? !sample.keeper_works : may_return)) {
         findings_.is_second = !input.stored.is_managed;
         return SynchronousStep{};
     }
     // The pgbalancer that has set the list may be cut off together with the standby, and promote it.
-    const SynchronousNames loaded = parse_synchronous_names(sample.list);
     const auto confirms = [&](const PrimarySample::Sender &one) { return one.streams && loaded.lists(one.name); };
-    const bool may_be_replaced =
-        !input.stored.is_managed && loaded.is_managed() && std::ranges::none_of(sample.senders, confirms);
+    const bool may_be_replaced = is_others_list && std::ranges::none_of(sample.senders, confirms);
     findings_.is_second = may_yield && sample.is_watcher && (sample.sees_keeper || may_be_replaced);
     if (sample.is_watcher && !findings_.is_second) {
         findings_.is_changing = true;

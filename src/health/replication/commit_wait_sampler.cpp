@@ -7,7 +7,7 @@
 
 #include <algorithm>
 #include <functional>
-#include <vector>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -24,17 +24,21 @@ const char *const kCommitWaitsQuery =
     "WHERE sync_state IN ('sync', 'quorum'))";
 enum CommitWaitsColumn : uint8_t { kWaitList, kWaitFlush, kSeesWaits, kWaitingPids, kStandbyFlushes, kWaitColumns };
 
-// Returns the position up to which commits wait no longer. `flushes` are those of the synchronous standbys.
-uint64_t confirmed_lsn(uint32_t needed, std::string_view flushes) {
-    std::vector<uint64_t> positions;
-    while (!flushes.empty()) {
-        positions.push_back(parse_lsn(take_until(flushes, ' ')).value_or(0));
-    }
-    std::ranges::sort(positions, std::greater());
-    return needed == 0 ? UINT64_MAX : positions.size() < needed ? 0 : positions[needed - 1];
-}
-
 } // namespace
+
+int64_t CommitConfirmations::take(Answer answer) {
+    if (unconfirmed_.size() == kMaxUnconfirmed) {
+        unconfirmed_.pop_front();
+    }
+    unconfirmed_.push_back({.before_us = answer.asked_us, .lsn = answer.flushed_lsn});
+    std::ranges::sort(answer.standbys, std::greater());
+    answer.standbys.resize(answer.needed);
+    const uint64_t lsn = answer.needed == 0 ? UINT64_MAX : answer.standbys.back();
+    for (; !unconfirmed_.empty() && unconfirmed_.front().lsn <= lsn; unconfirmed_.pop_front()) {
+        confirmed_us_ = unconfirmed_.front().before_us;
+    }
+    return confirmed_us_;
+}
 
 void CommitWaitSampler::ask_if_wanted(NodeServers &primary, int node) {
     if (shm_.commit_waits_wanted.exchange(false)) {
@@ -46,7 +50,7 @@ void CommitWaitSampler::ask_if_wanted(NodeServers &primary, int node) {
 
 void CommitWaitSampler::take(const PGresult &answer, int node, int64_t asked_us) {
     if (sample_.node != node) {
-        unconfirmed_.clear();
+        confirmations_ = {};
         sample_ = {.node = node};
     }
     sample_.asked_us = asked_us;
@@ -58,14 +62,14 @@ void CommitWaitSampler::take(const PGresult &answer, int node, int64_t asked_us)
         for (size_t i = 0; i < sample_.waiting.size() && !pids.empty(); i++) {
             sample_.waiting.at(i) = number_or_zero<uint32_t>(take_until(pids, ' '));
         }
-        if (unconfirmed_.size() == kMaxUnconfirmed) {
-            unconfirmed_.pop_front();
+        std::vector<uint64_t> standbys;
+        for (std::string_view flushes = row[kStandbyFlushes]; !flushes.empty();) {
+            standbys.push_back(parse_lsn(take_until(flushes, ' ')).value_or(0));
         }
-        unconfirmed_.push_back({.before_us = asked_us, .lsn = parse_lsn(row[kWaitFlush]).value_or(UINT64_MAX)});
-        const uint64_t lsn = confirmed_lsn(parse_synchronous_names(row[kWaitList]).needed, row[kStandbyFlushes]);
-        for (; !unconfirmed_.empty() && unconfirmed_.front().lsn <= lsn; unconfirmed_.pop_front()) {
-            sample_.confirmed_us = unconfirmed_.front().before_us;
-        }
+        sample_.confirmed_us = confirmations_.take({.asked_us = asked_us,
+                                                    .flushed_lsn = parse_lsn(row[kWaitFlush]).value_or(UINT64_MAX),
+                                                    .needed = parse_synchronous_names(row[kWaitList]).needed,
+                                                    .standbys = std::move(standbys)});
     }
     shm_.commit_waits.write(sample_);
 }

@@ -134,10 +134,11 @@ class SynchronousPolicy {
 
     std::map<int, Progress> progress_; // by node index
     Findings findings_;
-    std::string replaced_list_;     // is being replaced; a list that 5.1 has stored lacks kManagedListMark
-    std::optional<int64_t> set_us_; // when the stored list was set
-    bool is_overdue_ = false;       // the server has not loaded that list in time
-    bool wanted_change_ = false;    // the last sample called for another list
+    std::optional<int64_t> keeper_seen_us_; // when this session last saw another keeper, or else when it began
+    std::string replaced_list_;             // is being replaced; a list that 5.1 has stored lacks kManagedListMark
+    std::optional<int64_t> set_us_;         // when the stored list was set
+    bool is_overdue_ = false;               // the server has not loaded that list in time
+    bool wanted_change_ = false;            // the last sample called for another list
     bool was_reset_ = false;
     uint64_t awaited_lsn_ = 0; // at the last sample, commits waited although the standbys had all WAL up to here
     bool was_loaded_ = false;  // the stored list has been seen at the server

@@ -117,7 +117,9 @@ void HistoryKeeper::forget_what_is_hidden() {
     if (answers && seen->timeline == 0) {
         history.timeline = 0;
     }
-    if (!cluster_.promotes || (answers && (seen->timeline == 0 || seen->lsn == 0))) {
+    // A failover by another pgbalancer may give up WAL that no client was told of.
+    const bool follows = !cluster_.promotes || cluster_.shared.synchronous().status.read().is_second;
+    if (follows || (answers && (seen->timeline == 0 || seen->lsn == 0))) {
         history.lsn = history.record_lsn = history.next_xid = 0;
         history.forks = {};
     }

@@ -144,7 +144,10 @@ void SynchronousRecorder::update_record() {
                               successor != cluster_.id(cluster_.primary));
     next.is_automatic = wanted_mode_ == SynchronousMode::automatic;
     // With `automatic`, the health process finds out whether the mode can begin, and proposes that.
-    const bool has_keeper = next.promise.is_managed || (next.is_automatic && may_manage());
+    // A node that has diverged may be the primary that another pgbalancer has promoted, and this one the replaced one.
+    const bool may_be_outdated = cluster_.shared.synchronous().status.read().is_second &&
+                                 std::ranges::any_of(cluster_.nodes, &NodeRecord::diverged);
+    const bool has_keeper = next.promise.is_managed || (next.is_automatic && may_manage() && !may_be_outdated);
     next.server = has_keeper && owns_promise() && !is_replaced ? cluster_.primary : -1;
     next.is_wanted = wanted_mode_ != SynchronousMode::off;
     next.is_strict = wanted_mode_ == SynchronousMode::strict;

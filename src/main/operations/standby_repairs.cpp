@@ -21,6 +21,9 @@ constexpr std::chrono::nanoseconds kRepointRetry = 30s;
 } // namespace
 
 NextCheck StandbyRepairs::check() {
+    if (shared_.synchronous().status.read().is_second) {
+        return monotonic_now() + 2s; // polled: no message announces that the other pgbalancer is gone
+    }
     if (shared_.primary_node() < 0) {
         return is_standby_cluster(config_) ? check_auto_recovery() : std::nullopt;
     }

@@ -1,6 +1,6 @@
-// cluster.h: lets time pass for the servers, for one pgbalancer or three, and for their clients. These invariants must
-// hold. model_servers.h checks 1 and 2, scenario.h checks 5, operation_process.h checks 9 and 10, and site_scenario.h
-// checks 13 to 16 and 18.
+// cluster.h: lets time pass for the servers, for one pgbalancer, a group of three or two lone ones, and for their
+// clients. These invariants must hold. model_servers.h checks 1 and 2, scenario.h checks 5, operation_process.h checks
+// 9 and 10, and site_scenario.h checks 13 to 16 and 18.
 //
 // 1. auto_recovery never overwrites the last copy of a commit that was acknowledged under synchronous replication, or
 //    of a commit on a server that was promoted by hand. Only --force or a requested recovery gives such a commit up.
@@ -16,7 +16,7 @@
 // 9. With failover_require_stop, a primary that still streams to a standby is not replaced.
 // 10. When a failover promotes a standby, no other standby still streams from the unreachable primary.
 // 11. Each standby that the stored record of synchronous_mode names has every acknowledged commit.
-// 12. Nothing is promoted without a request until a pgbalancer has used a primary.
+// 12. Nothing is promoted without a request until a pgbalancer has used a primary, and never by two at once.
 //
 // With a second site:
 // 13. Nothing is promoted while standby_cluster is set.
@@ -32,10 +32,13 @@
 //   after the standby's last saved position.
 // - A pgbalancer whose configuration lacks a synchronous standby warns, and may promote a standby that lacks
 //   commits. Invariant 1 still holds. With synchronous_mode, all do.
+// - The second of two lone pgbalancers can send writes to a former primary, which a standby may still confirm. So only
+//   the one that manages the list has a client.
 // - A server that is set back to a snapshot, or promoted by hand, may lack commits after the last position that
 //   pgbalancer has saved. It may get writes, but invariant 1 still holds.
 #pragma once
 
+#include "health/replication/commit_wait_sampler.h"
 #include "simulation/cluster/model_watchdog.h"
 
 #include <deque>
@@ -49,6 +52,7 @@ struct Totals {
     int overwrites = 0;
     int elections = 0;
     int lists = 0; // steps of synchronous_mode
+    int canceled_commits = 0;
     int planned_crashes = 0;
     int lost_writes = 0; // of files, by a power failure
     int reloads = 0;
@@ -63,10 +67,12 @@ struct Totals {
 class Cluster {
   protected:
     // With `is_managed`, the servers begin without synchronous standbys. The subclass fills `machines_`.
-    Cluster(unsigned seed, bool is_managed, bool needs_peers, Totals &totals)
+    Cluster(unsigned seed, bool is_managed, bool needs_peers, bool has_second, Totals &totals)
         : totals_(totals), chance_(seed), servers_(make_servers(chance_, is_managed)),
-          instances_(chance_.percent(30) || needs_peers ? 3 : 1), clients_(instances_.size()),
-          watchdog_(chance_, instances_), is_managed_(is_managed) {
+          instances_(has_second                           ? 2
+                     : chance_.percent(30) || needs_peers ? 3
+                                                          : 1),
+          clients_(instances_.size()), watchdog_(chance_, instances_), is_managed_(is_managed) {
         servers_.on_promotion = [this](int server) { check_promotion(server); };
     }
     ~Cluster() = default;
@@ -80,11 +86,17 @@ class Cluster {
         if (!may_promote_) {
             servers_.violate(fmt::format("a standby is promoted although no primary was known: server {}", server));
         }
+        const auto promotes = [](const auto &one) { return one && one->nodes.promotion().is_promised(); };
+        if (has_second() && std::ranges::count_if(instances_, promotes) > 1) {
+            servers_.violate(fmt::format("two pgbalancers promote: server {}", server));
+        }
     }
 
     // The client of one pgbalancer.
     struct Client {
         std::optional<Commit> waiting; // for the synchronous standbys
+        int64_t canceled_us = 0;       // when a cancel request has ended that wait at the server; 0 = it has not
+        CommitConfirmations confirmations;
         int64_t server_started_us = 0;
         int64_t writes_since_us = 0; // 0 = a write would not succeed now
         uint64_t hold = 0;
@@ -107,7 +119,8 @@ class Cluster {
                                             : fmt::format("{} {} (*)", chance.percent(50) ? "ANY" : "FIRST", num_sync)};
     }
 
-    bool has_peers() const { return instances_.size() > 1; }
+    bool has_peers() const { return instances_.size() == 3; }
+    bool has_second() const { return instances_.size() == 2; }
     // Returns the pgbalancer that takes requests, or null.
     Instance *leader() {
         Instance *instance = !has_peers()              ? instances_[0].get()
@@ -248,12 +261,31 @@ class Cluster {
 
     // Returns the server on which a write through this pgbalancer would succeed now, or -1.
     int writes_to(const Instance *instance) {
-        const int node = instance == nullptr ? -1 : instance->writes_to();
+        const bool has_client =
+            instance != nullptr && (!has_second() || instance->shared.synchronous().record.read().promise.is_managed);
+        const int node = has_client ? instance->writes_to() : -1;
         if (node < 0 || !instance->machine.network.answers(node) || !instance->health.knows_server(node)) {
             return -1;
         }
         const int server = instance->machine.network.server_of[node];
         return servers_[server].is_primary() ? server : -1;
+    }
+
+    // Asks the primary as CommitWaitSampler does.
+    bool may_report_canceled(int number) {
+        Client &client = clients_[number];
+        const int primary = client.waiting->server;
+        std::vector<uint64_t> standbys;
+        for (int i = 0; i < servers_.count(); i++) {
+            if ((servers_.synchronous_standbys(primary) >> i & 1) != 0) {
+                standbys.push_back(servers_[i].last().end_lsn);
+            }
+        }
+        return machines_[number].wrong_order == WrongOrder::success_before_confirmation ||
+               client.confirmations.take({.asked_us = now_us,
+                                          .flushed_lsn = servers_[primary].last().end_lsn,
+                                          .needed = servers_[primary].synchronous.needed,
+                                          .standbys = standbys}) >= client.canceled_us;
     }
 
     void run_client(int number) {
@@ -264,7 +296,9 @@ class Cluster {
             (server != client.waiting->server || servers_[server].started_us != client.server_started_us)) {
             client.waiting.reset();
         }
-        if (client.waiting && servers_.acknowledge(*client.waiting)) {
+        if (client.waiting && (client.canceled_us == 0 || may_report_canceled(number)) &&
+            servers_.acknowledge(*client.waiting, client.canceled_us != 0)) {
+            totals_.canceled_commits += client.canceled_us != 0 ? 1 : 0;
             TRACE("server {} has acknowledged the commit at {:X}", server, client.waiting->lsn);
             client.waiting.reset();
             commits_++;
@@ -281,6 +315,9 @@ class Cluster {
             if (!client.waiting && chance_.percent(60)) {
                 client.waiting = servers_.append(server);
                 client.server_started_us = servers_[server].started_us;
+                const bool has_defaults = machines_[number].config.synchronous_mode == SynchronousMode::automatic;
+                client.canceled_us = has_defaults && client.waiting->id % 3 == 0 ? now_us : 0;
+                client.confirmations = {};
             }
         }
         check_health(number);
@@ -307,7 +344,12 @@ class Cluster {
     }
 
     void check_promise() {
-        const SavedPromise &stored = has_peers() ? watchdog_.agreed_promise() : machines_[0].saved().promise;
+        for (size_t number = 0; number < (has_peers() ? 1 : machines_.size()); number++) {
+            check_promise(has_peers() ? watchdog_.agreed_promise() : machines_[number].saved().promise);
+        }
+    }
+
+    void check_promise(const SavedPromise &stored) {
         if (stored.holders.empty()) {
             return;
         }

@@ -79,12 +79,27 @@ void run_random_schedules(bool is_managed, unsigned usual_count) {
         assert_true(totals.switchovers > count / 20 && totals.elections > count / 4 && totals.health_checks > count);
         assert_true(totals.reloads > count / 4 && totals.interruptions > count / 10 && totals.lost_writes > count / 50);
         assert_true(totals.healed_alone > count * 2 / 3 && (totals.lists > count) == is_managed);
+        assert_true((totals.canceled_commits > count) == is_managed);
     }
 }
 
 TEST(no_commit_is_lost_in_random_failures) { run_random_schedules(false, 200); }
 
 TEST(synchronous_mode_loses_no_commit_in_random_failures) { run_random_schedules(true, 40); }
+
+const std::vector kServerTroubles{Trouble::crash_server, Trouble::restart_server, Trouble::cut_replication,
+                                  Trouble::stall_replication, Trouble::slow_checkpoint};
+
+// Without the watchdog, nothing makes a pgbalancer safe that is cut off or stopped for a while. So only servers fail.
+TEST(of_two_lone_pgbalancers_one_promotes) {
+    if (!is_wanted("second")) {
+        return;
+    }
+    Totals totals;
+    const int seeds = run_seeds(
+        "second", {.seed = 0, .is_managed = true, .troubles = kServerTroubles, .has_second = true}, 20, totals);
+    assert_true(seeds < 20 || totals.failovers > seeds / 4);
+}
 
 TEST(a_second_site_takes_over_only_on_request) {
     if (!is_wanted("site")) {
@@ -130,10 +145,11 @@ TEST(wrong_orders_of_steps_are_found) {
     using enum WrongOrder;
     using enum Trouble;
     for (const auto &[order, first] : {std::pair(list_before_record, 6U),
-                                       {list_before_disk, 12},
+                                       {list_before_disk, 24},
                                        {holders_before_wal, 1},
-                                       {holders_before_checkpointer, 96},
-                                       {holders_before_rivals_end, 670}}) {
+                                       {holders_before_checkpointer, 194},
+                                       {holders_before_rivals_end, 670},
+                                       {success_before_confirmation, 8}}) {
         Totals totals;
         Plan plan{.seed = first,
                   .is_managed = true,
@@ -177,6 +193,8 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {14694, true}, // the new primary is unreachable before its first check, while its promotion is resumed
         {18719}, // a restored primary restarts at the position that it had lost, and a standby has the lost commit
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
+        // The second of two lone pgbalancers uses the former primary, and the first loses the new one.
+        {.seed = 223, .is_managed = true, .troubles = kServerTroubles, .has_second = true},
         // A takeover chooses a node whose history skips the last standby leader's timeline.
         {.seed = 73, .is_managed = true, .has_other_site = true},
     };

@@ -16,6 +16,7 @@ enum class WrongOrder {
     holders_before_wal,
     holders_before_checkpointer,
     holders_before_rivals_end,
+    success_before_confirmation, // of a commit that was canceled
 };
 
 class ModelKeeper {

@@ -294,13 +294,14 @@ class Servers {
         return standbys;
     }
 
-    // Returns true, and enters the commit in the ledger, if enough standbys have it.
-    bool acknowledge(Commit commit) {
+    // Returns true, and enters the commit in the ledger, if enough standbys have it or its wait was canceled.
+    bool acknowledge(Commit commit, bool is_canceled = false) {
         const unsigned standbys = synchronous_standbys(commit.server);
         for (int i = 0; i < count(); i++) {
             commit.confirmed_by |= (standbys >> i & 1) != 0 && holds(i, commit) ? 1U << i : 0;
         }
-        if (servers_[commit.server].commits_wait && std::popcount(commit.confirmed_by) < num_sync(commit.server)) {
+        if (!is_canceled && servers_[commit.server].commits_wait &&
+            std::popcount(commit.confirmed_by) < num_sync(commit.server)) {
             return false;
         }
         commit.acknowledged_us = now_us;

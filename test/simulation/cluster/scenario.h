@@ -45,13 +45,15 @@ struct Plan {
     int crash_step = 0; // if set, the only trouble is one change of the primary, and a crash after that many steps
     Script script = Script::none; // if set, replaces the random trouble
     bool has_other_site = false;  // see site_scenario.h
+    bool has_second = false;      // two lone pgbalancers with default settings, which both may promote
     bool has_slow_disks = false;  // so that a pgbalancer that is killed loses writes, as in a power failure
 };
 
 class Scenario : protected Cluster {
   public:
     Scenario(const Plan &plan, Totals &totals)
-        : Cluster(plan.seed, plan.is_managed, plan.script > Script::primary_is_never_seen, totals), plan_(plan) {
+        : Cluster(plan.seed, plan.is_managed, plan.script > Script::primary_is_never_seen, plan.has_second, totals),
+          plan_(plan) {
         const unsigned seed = plan.seed;
         const bool differs = has_peers() && chance_.percent(30);
         for (int number = 0; number < std::ssize(instances_); number++) {
@@ -129,6 +131,7 @@ class Scenario : protected Cluster {
 
     SynchronousMode usual_mode() const {
         return !is_managed_          ? SynchronousMode::off
+               : plan_.has_second    ? SynchronousMode::automatic
                : plan_.seed % 17 < 5 ? SynchronousMode::strict
                : plan_.seed % 17 < 8 ? SynchronousMode::on
                                      : SynchronousMode::automatic;
@@ -181,7 +184,7 @@ class Scenario : protected Cluster {
     void make_random_trouble() {
         if (has_old_backups_) {
             restore_standby_as_primary_fails();
-        } else if (chance_.percent(15)) {
+        } else if (chance_.percent(15) && !plan_.has_second) {
             cut_off_server(0, -1, now_us + 12 * kSecond);
             if (chance_.percent(50)) {
                 stop_pgbalancer(0);

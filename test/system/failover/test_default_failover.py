@@ -45,11 +45,12 @@ def plain(guard):
     return lambda **settings: guard(**DEFAULT_FAILOVER | settings)
 
 
-def crash_with_paused_replication(moving) -> None:
+def crash_with_paused_replication(moving, meanwhile=lambda: None) -> None:
     senders = moving.primary.query("SELECT pid FROM pg_stat_replication")
     for (pid,) in senders:
         processes.send_signal(pid, signal.SIGSTOP)
     await_waiting_commit(moving.primary)
+    meanwhile()
     moving.primary.kill()
 
 
@@ -158,7 +159,7 @@ def test_of_two_pgbalancers_one_promotes(moving, plain):
     await_successor(first, 1)
     with Writers(second, "postgres", 3, pause=0.01) as writers:
         writers.await_done()
-        end(moving.primary, signal.SIGKILL)
+        crash_with_paused_replication(moving, lambda: await_samples(moving.primary, 4, WATCHER))
         assert await_outcome(first, "failover").startswith("succeeded")
         writers.await_done()
     assert not any(outcome.startswith("succeeded") for outcome in outcomes(second, "failover"))
