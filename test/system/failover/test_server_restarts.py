@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from support import processes
 from support.balancer import PgBalancer
 from support.inspection import ctl, health
 from support.moving_cluster import (
@@ -16,9 +17,11 @@ from support.moving_cluster import (
     cascade,
     end,
     outcomes,
+    pid_in,
     primary_of,
     recovery,
     status_of,
+    worker_process,
 )
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -224,8 +227,14 @@ def test_a_standby_is_redirected_while_it_waits_between_two_timelines(moving, gu
     absent.start()
     await_condition(lambda: absent.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'RecoveryRetrieveRetryInterval'"))
     old.query("SELECT pg_create_physical_replication_slot('late')")
-    absent.reload()
-    await_condition(lambda: absent.query("SELECT status FROM pg_stat_wal_receiver") == [("waiting",)])
+    # The receiver wakes the startup process at the end of the timeline. That must come before the pause, or it would end the pause.
+    with contextlib.ExitStack() as startup:
+        with processes.stopped(pid_in(old)):
+            absent.reload()
+            await_condition(lambda: absent.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'RecoveryWalStream'"))
+            startup.enter_context(processes.stopped(worker_process(absent, "startup")))
+        await_condition(lambda: absent.query("SELECT status FROM pg_stat_wal_receiver") == [("waiting",)])
+    await_condition(lambda: absent.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'RecoveryRetrieveRetryInterval'"))
     ctl(balancer, "maintenance", "off")
     assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
     await_direct_standbys(new, 2)

@@ -27,7 +27,7 @@ def test_one_command_leads_to_the_first_query_and_to_failover(installation, serv
     # A new user needs no file edited.
     servers.primary.query("CREATE ROLE newcomer LOGIN PASSWORD 'came later'")
     assert installation.query("SELECT current_user", user="newcomer", password="came later") == [("newcomer",)]
-    assert "node 1 would be promoted" in installation.run("ctl", "forecast").stdout
+    await_condition(lambda: "node 1 would be promoted" in installation.run("ctl", "forecast").stdout, 30, "a failover is possible")
     written = installation.conf.read_text()
     assert written.startswith(installation.by_hand) and SUPERUSER_PASSWORD not in written + done.stdout
     assert re.search("^sequence_pin = '?auto", written, re.MULTILINE)
@@ -104,7 +104,7 @@ def test_a_server_on_this_machine_is_reached_by_its_socket(installation, servers
         hosts = re.findall("backend_hostname[01] = '(.*)'", installation.conf.read_text())
         assert done.returncode == 0 and hosts == [str(servers.sockets)] * 2, done.stderr
         assert installation.query("SELECT current_user") == [("app",)]
-        assert "node 1 would be promoted" in installation.run("ctl", "forecast").stdout
+        await_condition(lambda: "node 1 would be promoted" in installation.run("ctl", "forecast").stdout, 30, "a failover is possible")
         written = installation.conf.read_text()
         again = installation.init(servers.uri())
         assert again.returncode == 0 and installation.conf.read_text() == written

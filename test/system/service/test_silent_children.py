@@ -7,7 +7,7 @@ import pytest
 
 from support import processes
 from support.inspection import health
-from support.moving_cluster import await_obstacle, await_outcome, await_writes, end
+from support.moving_cluster import await_obstacle, await_outcome, await_writes, end, forecast
 from support.peers import Peers
 from support.postgres import USERS
 from support.rest_client import RestClient
@@ -72,6 +72,7 @@ def test_every_child_is_replaced_when_it_stands_still_and_not_before(with_every_
 @pytest.mark.crashes
 def test_a_silent_health_process_is_named_and_a_dead_primary_is_found_after_all(moving, guard):
     balancer = guard(child_response_timeout=0)
+    await_condition(lambda: forecast(balancer)["ready"], what="the standbys are checked")
     stopped = children(balancer)["health"]
     os.kill(stopped, signal.SIGSTOP)
     end(moving.nodes[0])

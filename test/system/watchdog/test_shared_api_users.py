@@ -120,7 +120,8 @@ def test_a_change_at_any_member_holds_on_all_when_it_returns(group):
     group.restart(leader)
     group.wait_for(lambda: group.uses(key) == [401] * 3, 10, "the key is revoked")
     assert group.logins("hers", user="anna") == [401] * 3
-    assert rest.request("DELETE", "/api/v1/auth/keys/script").json["code"] == "unknown_key"
+    # Until the leader has heard that the returned member has the change, a repeated removal succeeds.
+    group.wait_for(lambda: rest.request("DELETE", "/api/v1/auth/keys/script").json.get("code") == "unknown_key", 10, "the key is unknown")
     assert rest.request("DELETE", "/api/v1/auth/users/admin").json["code"] == "last_administrator"
 
     stored = group.path(leader, "users").read_text()
