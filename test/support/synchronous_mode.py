@@ -1,6 +1,12 @@
 """What pgbalancer and the servers show of synchronous_mode."""
 
+import signal
+import time
+from collections.abc import Callable
+
+from . import processes
 from .balancer import PgBalancer
+from .moving_cluster import end, pid_in
 from .postgres import PostgresServer
 from .rest_client import RestClient
 from .waiting import await_condition
@@ -47,3 +53,19 @@ def await_samples(primary: PostgresServer, count: int = 8, name: str = KEEPER) -
 
 def await_waiting_commit(primary: PostgresServer) -> None:
     await_condition(lambda: primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), what="a commit waits")
+
+
+def crash_with_paused_replication(primary: PostgresServer, meanwhile: Callable[[], object] = lambda: None) -> float:
+    """Kills the server, whoever started it, while a commit waits for WAL that no standby gets. Returns the time."""
+    for (pid,) in primary.query("SELECT pid FROM pg_stat_replication"):
+        processes.send_signal(pid, signal.SIGSTOP)
+    await_waiting_commit(primary)
+    meanwhile()
+    postmaster = pid_in(primary)
+    assert postmaster is not None
+    processes.send_signal(postmaster, signal.SIGSTOP)  # it would restart the others
+    for pid in processes.children(postmaster):
+        processes.send_signal(pid, signal.SIGKILL)
+    crashed = time.monotonic()
+    end(primary, signal.SIGKILL)
+    return crashed

@@ -153,8 +153,7 @@ std::string commits_wait_after_switchover(const CheckedNode &subject) {
 
 std::string becomes_asynchronous(const CheckedNode &subject) {
     return !is_managed(subject) && subject.has_answer("synchronous_standby_names") &&
-                   synchronous_names_of(subject).empty() &&
-                   !subject.primary().answer("synchronous_standby_names").empty()
+                   synchronous_names_of(subject).empty() && has_operators_list(subject.primary())
                ? fmt::format(
                      "after a promotion of this node, replication would be asynchronous: only the primary has {}",
                      quoted_names(subject.primary()))

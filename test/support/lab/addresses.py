@@ -91,7 +91,7 @@ class AddressLog:
         assert self._process.poll() is None, "the watcher of addresses has ended"
         reigns: list[Reign] = []
         holding: dict[int, Reign] = {}
-        for line in self._path.read_text().splitlines()[1:]:
+        for line in self._path.read_text().split("\n")[1:-1]:  # the last line may be incomplete
             at, host, there = (int(word) for word in line.split())
             if there:
                 holding[host] = Reign(host, at / 1e6, float("inf"))

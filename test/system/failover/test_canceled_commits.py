@@ -1,24 +1,19 @@
 """A cancel request must not make a commit succeed that no standby has."""
 
-import contextlib
-import random
-import signal
-import threading
-import time
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
-import psycopg
 import pytest
 
 from support import frontend as fe
 from support import processes
 from support.balancer import DEFAULT_FAILOVER
+from support.canceling_writers import CancelingWriters
 from support.cancels import count_canceled
 from support.inspection import ctl
-from support.moving_cluster import MovingCluster, await_outcome, end, pid_in, recovery, worker_process
+from support.moving_cluster import MovingCluster, await_outcome, recovery, worker_process
 from support.raw_client import cancel, connected
 from support.server_settings import configure
-from support.synchronous_mode import await_holders, await_waiting_commit
+from support.synchronous_mode import await_holders, await_waiting_commit, crash_with_paused_replication
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -147,61 +142,17 @@ def test_no_commit_succeeds_alone_when_the_request_hits_it_in_silence(moving, ba
         assert errors(session.receive_ready()) == []
 
 
-@contextlib.contextmanager
-def canceling_writers(balancer):
-    """Yields the acknowledged rows with their times. Each statement races with a cancel request, and gets no warning."""
-    acknowledged, stopping = {}, threading.Event()
-
-    def write(writer: int) -> None:
-        chance = random.Random(writer)
-        with balancer.connect(dbname="postgres", options="-c client_min_messages=error") as connection:
-            for number in range(writer * 10**6, (writer + 1) * 10**6):
-                timeout = threading.Timer(chance.uniform(0, 0.004), connection.cancel)
-                timeout.start()
-                with contextlib.suppress(psycopg.Error):
-                    connection.execute("INSERT INTO written VALUES (%s)", [number])
-                    acknowledged[number] = time.monotonic()
-                timeout.join()
-                if stopping.wait(0.005):
-                    return
-
-    with ThreadPoolExecutor() as threads:
-        writers = [threads.submit(write, number) for number in range(4)]
-        try:
-            yield acknowledged
-        finally:
-            stopping.set()
-        for writer in writers:
-            writer.result()
-
-
 @pytest.mark.parametrize("rounds", [1, pytest.param(30, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
 def test_writers_that_cancel_lose_nothing_in_failovers_with_paused_replication(moving, guard, rounds):
     balancer = guard(**DEFAULT_FAILOVER | recovery(moving), failover_confirm_time=None)
-    gaps = []
-    with canceling_writers(balancer) as acknowledged:
-
-        def await_commits(count: int) -> None:
-            goal = len(acknowledged) + count
-            await_condition(lambda: len(acknowledged) >= goal, 60, "the writers commit")
-
+    with CancelingWriters(partial(balancer.connect, dbname="postgres")) as writers:
         for number in range(rounds):
             old, new = number % 2, 1 - number % 2
             await_holders(balancer, new)
-            await_commits(100)
-            with processes.stopped(worker_process(moving.nodes[old], "walsender")):
-                await_waiting_commit(moving.nodes[old])
-                postmaster = pid_in(moving.nodes[old])
-                processes.send_signal(postmaster, signal.SIGSTOP)  # it would restart the others
-                for pid in processes.children(postmaster):
-                    processes.send_signal(pid, signal.SIGKILL)
-                end(moving.nodes[old], signal.SIGKILL)
-            crashed = time.monotonic()
+            writers.await_commits()
+            crashed = crash_with_paused_replication(moving.nodes[old])
             assert await_outcome(balancer, "failover", number + 1).startswith("succeeded")
-            await_commits(1)
-            told = dict(acknowledged)
-            gaps.append(min(at for at in told.values() if at > crashed) - crashed)
-            assert set(told) <= {row for (row,) in moving.nodes[new].query("TABLE written")}
+            writers.check(crashed, lambda: moving.nodes[new].scalar("SELECT array_agg(n) FROM written"))
             if number + 1 < rounds:
                 ctl(balancer, "recover", str(old), "--wait", "120")
-    print(f"FIGURES {len(acknowledged)} commits; writes resumed after {min(gaps):.1f} to {max(gaps):.1f} s")
+    print(writers.figures())

@@ -21,7 +21,15 @@ from support.moving_cluster import (
 )
 from support.raw_client import connected
 from support.server_settings import configure
-from support.synchronous_mode import await_health, await_holder, await_holders, await_samples, await_waiting_commit, listed
+from support.synchronous_mode import (
+    await_health,
+    await_holder,
+    await_holders,
+    await_samples,
+    await_waiting_commit,
+    crash_with_paused_replication,
+    listed,
+)
 from support.waiting import await_condition
 from support.writers import SCHEMA, Writers
 
@@ -45,22 +53,13 @@ def plain(guard):
     return lambda **settings: guard(**DEFAULT_FAILOVER | settings)
 
 
-def crash_with_paused_replication(moving, meanwhile=lambda: None) -> None:
-    senders = moving.primary.query("SELECT pid FROM pg_stat_replication")
-    for (pid,) in senders:
-        processes.send_signal(pid, signal.SIGSTOP)
-    await_waiting_commit(moving.primary)
-    meanwhile()
-    moving.primary.kill()
-
-
 def test_a_failover_after_paused_replication_loses_nothing(moving, plain):
     balancer = plain()
     await_holder(balancer)
     await_health(balancer, "ok")
     with Writers(balancer, "postgres", 3, pause=0.01) as writers:
         writers.await_done()
-        crash_with_paused_replication(moving)
+        crash_with_paused_replication(moving.primary)
         assert "has every synchronous commit" in await_outcome(balancer, "failover")
         writers.await_done()
     writers.check_books(moving.nodes[primary_of(balancer)])
@@ -157,9 +156,10 @@ def test_of_two_pgbalancers_one_promotes(moving, plain):
     await_obstacle(second, "another pgbalancer manages the primary")
     await_samples(moving.primary, name=WATCHER)
     await_successor(first, 1)
+    assert "asynchronous" not in str(forecast(second))
     with Writers(second, "postgres", 3, pause=0.01) as writers:
         writers.await_done()
-        crash_with_paused_replication(moving, lambda: await_samples(moving.primary, 4, WATCHER))
+        crash_with_paused_replication(moving.primary, lambda: await_samples(moving.primary, 4, WATCHER))
         assert await_outcome(first, "failover").startswith("succeeded")
         writers.await_done()
     assert not any(outcome.startswith("succeeded") for outcome in outcomes(second, "failover"))

@@ -8,12 +8,14 @@ import contextlib
 import math
 import re
 import time
+from functools import partial
 
 import pytest
 
+from support.canceling_writers import CancelingWriters
 from support.examples import code_blocks
-from support.machines.group import on_each
-from support.machines.load import Load
+from support.machines.group import VIRTUAL_ADDRESS, on_each
+from support.machines.load import LOGIN, Load
 from support.machines.state import check_units, is_complete, leader
 from support.paths import ROOT
 from support.speed_limits import speed_limit
@@ -125,6 +127,31 @@ def test_each_role_reboots(site, limit):
             # A real machine is away for much longer than these.
             site.load.await_commits()
             machine.boot()
+
+
+def test_writers_that_cancel_lose_nothing_in_30_failovers(site):
+    machines = site.machines
+    machines.primary().query("CREATE TABLE written (n int); GRANT ALL ON written TO app")
+    with CancelingWriters(partial(machines.connect, VIRTUAL_ADDRESS, 9999, **LOGIN), machines.client.entered) as writers:
+        for _ in range(30):
+            old = machines.primary()
+            await_condition(lambda: re.search(r"node \d would be promoted", old.run("pgbalancer ctl forecast").stdout), 60)
+            writers.await_commits()
+            old.run("kill -STOP " + old.query("SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"))
+            await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"))
+            old.run(f"systemctl kill --signal=KILL {old.postgres_unit}")
+            writers.check(time.monotonic(), lambda: map(int, await_condition(machines.primary).query("TABLE written").split()))
+            machines.primary().run(f"bctl nodes recover {old.number} --yes", deadline=180)
+            await_condition(lambda: is_complete(machines), 120, interval=0.25)
+    site.load.check_commits()
+    print(writers.figures())
+
+
+@speed_limit(2)
+def test_after_a_switchover_commits_wait_for_no_synchronous_list(site, limit):
+    for number in 1, 2, 0:
+        with site.event(f"switchover to node {number}", limit):
+            site.machines.primary().run(f"bctl switchover {number} --yes", deadline=120)
 
 
 def test_all_machines_lose_power(site):

@@ -2,13 +2,17 @@
 
 import re
 import signal
+from functools import partial
 
+import psycopg
 import pytest
 
 from support import processes
-from support.moving_cluster import RECEIVER_RESTART_SECONDS, MovingCluster, end
-from support.postgres import HOST
+from support.canceling_writers import CancelingWriters
+from support.moving_cluster import RECEIVER_RESTART_SECONDS, MovingCluster, end, role_of
+from support.postgres import HOST, USERS
 from support.server_settings import configure_all
+from support.synchronous_mode import crash_with_paused_replication
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -84,6 +88,25 @@ def test_a_former_primary_returns_as_a_standby_without_a_command(site, pair):
     pair.await_roles("down", "primary")
     pair.nodes[0].start()
     pair.await_roles("standby", "primary", deadline=60)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_writers_that_cancel_lose_nothing_in_30_failovers(site, pair):
+    pair.primary.query("CREATE TABLE written (n int); GRANT ALL ON written TO app")
+    site.conf.write_text(site.by_hand.replace("failover_confirm_time = 0\n", ""))
+    init(site, pair)
+    login = {"host": HOST, "port": site.port, "user": "app", "password": USERS["app"], "dbname": "postgres", "autocommit": True}
+    with CancelingWriters(partial(psycopg.connect, **login)) as writers:
+        for number in range(30):
+            old, new = pair.nodes[number % 2], pair.nodes[1 - number % 2]
+            await_condition(lambda: f"node {1 - number % 2} would be promoted" in site.run("ctl", "forecast").stdout, 120)
+            writers.await_commits()
+            crashed = crash_with_paused_replication(old)
+            await_condition(lambda: role_of(new) == "primary", 30)
+            writers.check(crashed, lambda: new.scalar("SELECT array_agg(n) FROM written"))
+            old.start()  # auto_recovery makes it a standby
+    print(writers.figures())
 
 
 def test_standbys_with_the_default_name_are_shown_as_streaming(site, moving):
