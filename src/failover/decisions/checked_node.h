@@ -99,6 +99,7 @@ std::string cannot_be_managed(const CheckedNode &subject);
 std::string lacks_synchronous_standby(const CheckedNode &subject);
 std::string shares_streaming_name(const CheckedNode &subject);
 std::string commits_bypass_standbys(const CheckedNode &subject);
+std::string hides_operators_list(const CheckedNode &subject);
 std::string list_was_changed(const CheckedNode &subject);
 std::string standby_would_lose_wal(const CheckedNode &subject);
 std::string rewind_would_lack_wal(const CheckedNode &subject);

@@ -375,9 +375,12 @@ std::string shares_streaming_name(const CheckedNode &subject) {
 }
 
 std::vector<int> standbys_to_name(const ClusterAnswers &cluster) {
+    const NodeSet namesakes =
+        cluster.shared != nullptr ? cluster.shared->synchronous().status.read().namesakes : NodeSet();
     std::vector<int> nodes;
     for (const CheckedNode &node : CheckedNode(cluster, -1).all_nodes()) {
-        if (can_be_named(node) && !node.backend().many_servers && !describe_shared_name(node).empty()) {
+        if (can_be_named(node) && !node.backend().many_servers &&
+            (namesakes[node.node] || !describe_shared_name(node).empty())) {
             nodes.push_back(node.node);
         }
     }
@@ -390,6 +393,16 @@ std::string commits_bypass_standbys(const CheckedNode &subject) {
                ? fmt::format("synchronous_commit is off or local for {}, so a failover can lose commits despite "
                              "synchronous_mode",
                              place)
+               : "";
+}
+
+std::string hides_operators_list(const CheckedNode &subject) {
+    const std::string_view list = subject.answer("hidden_list");
+    return !list.empty() && subject.is_primary() && is_managed(subject) &&
+                   subject.cluster.config.synchronous_mode == SynchronousMode::automatic
+               ? fmt::format("the list '{}' in the server's files has no effect, because pgbalancer's "
+                             "synchronous_standby_names overrides it",
+                             list)
                : "";
 }
 

@@ -28,7 +28,7 @@ int SynchronousKeeper::server() {
 void SynchronousKeeper::end_session(std::string_view error) {
     policy_ = {};
     proposal_ = revision_ = 0;
-    status_.releasable.reset();
+    status_.releasable = status_.namesakes = {};
     status_.problem.set(error);
     shared_.synchronous().status.write(status_);
 }
@@ -108,13 +108,15 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
         all.push_back({.node = node,
                        .id = backend.id,
                        .name = is_named_by_record ? listed.names.front() : streaming_name(backend, answers),
-                       .is_up = is_standby && is_sound && (seen.receiving || position.timeline != 0),
+                       .is_up = is_standby && is_sound && (seen.receiving || position.proven_lag_us >= 0),
                        .is_lost = seen.outcome == CheckOutcome::failed || seen.outcome == CheckOutcome::starting,
                        .is_leaving = is_taken_out(known.status) || seen.outcome == CheckOutcome::starting,
                        .nosync = backend.tags.nosync(),
                        .nofailover = backend.tags.nofailover() || !backend.allow_to_failover,
                        .is_delayed = answers.contains("delayed") && answers.at("delayed") == "true",
-                       .priority = backend.tags.failover_priority()});
+                       .priority = backend.tags.failover_priority(),
+                       .own_lsn = std::max(position.lsn, position.received_lsn),
+                       .asked_us = position.sampled_monotonic_us});
     }
     return all;
 }
@@ -142,6 +144,7 @@ void SynchronousKeeper::report(int64_t now_us) {
     }
     status_.sampled_monotonic_us = now_us;
     status_.releasable = found.releasable;
+    status_.namesakes = found.namesakes;
     shared_.synchronous().status.write(status_);
 }
 

@@ -18,6 +18,7 @@ constexpr int64_t kCatchUpUs = 1'000'000; // a standby is listed only if it rece
 constexpr int64_t kReloadUs = 2'000'000;  // a list that is not loaded after this time is set again
 constexpr int64_t kSignalUs = 50'000;     // time for a sleeping server process to take up a reload
 constexpr int64_t kKeeperReturnUs = 5'000'000;
+constexpr int64_t kWatcherReturnUs = 60'000'000;
 constexpr size_t kMaxNameBytes = 63;
 
 bool can_be_listed(const StandbyFacts &standby) {
@@ -78,6 +79,7 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
     replaced_list_.clear();
     SynchronousPromise promise = input.stored;
     promise.holders = prove(input);
+    promise.is_shared = is_shared(input) && promise.holders.any();
     if (promise != input.stored) {
         return {.kind = SynchronousStep::record, .promise = promise};
     }
@@ -85,6 +87,14 @@ SynchronousStep SynchronousPolicy::next(const Input &input) {
         return {.kind = SynchronousStep::wake, .node = sleeper};
     }
     return {.kind = awaits_reply(sample) ? SynchronousStep::write : SynchronousStep::wait};
+}
+
+// Returns true while another pgbalancer would take over if this one stopped. It may be restarting.
+bool SynchronousPolicy::is_shared(const Input &input) {
+    if (input.sample.sees_watcher || (input.stored.is_shared && !watcher_seen_us_)) {
+        watcher_seen_us_ = input.sample.time_us;
+    }
+    return watcher_seen_us_ && input.sample.time_us - *watcher_seen_us_ < kWatcherReturnUs;
 }
 
 // Returns the step for a session that must not manage the list now.
@@ -154,6 +164,18 @@ bool SynchronousPolicy::awaits_reply(const PrimarySample &sample) {
 
 // ---- Choosing the standbys ----
 
+// Only its name ties a WAL sender to a node. So the node's later answers must bear out what the sender has confirmed.
+void SynchronousPolicy::Progress::compare_with(const StandbyFacts &standby, int64_t now_us) {
+    if (standby.own_lsn != 0 && standby.asked_us > confirmed_us) {
+        is_stranger = is_stranger || standby.own_lsn < confirmed_lsn;
+        confirmed_lsn = 0;
+    }
+    if (confirmed_lsn == 0) {
+        confirmed_lsn = flushed_lsn;
+        confirmed_us = now_us;
+    }
+}
+
 void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby) {
     const PrimarySample &sample = input.sample;
     const int64_t now_us = sample.time_us;
@@ -163,21 +185,27 @@ void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby)
     const auto sender = std::ranges::find_if(sample.senders, has_name);
     const bool is_connected = sender != sample.senders.end();
     const bool has_twin = std::ranges::count_if(sample.senders, has_name) > 1;
-    if (has_twin && standby.is_up && !standby.nosync) {
-        findings_.problem =
-            fmt::format("node {} cannot be a synchronous standby: several WAL receivers are called \"{}\"", standby.id,
-                        standby.name);
-    }
-    // A receiver that connects while the node does not answer may be a copy of that server.
     const bool is_new = is_connected && std::exchange(progress.pid, sender->pid) != sender->pid;
-    progress.is_doubtful = has_twin || std::ranges::count_if(input.standbys, has_name) > 1 ||
-                           (standby.is_lost && (is_new || progress.is_doubtful));
     // A diverged standby streams for a moment at each attempt, and may report more WAL than the primary has.
     progress.streams =
         is_connected && sender->streams && sender->flushed_lsn != 0 && sender->flushed_lsn <= sample.flushed_lsn;
     progress.is_connected = is_connected;
     progress.was_woken = progress.was_woken && !progress.streams;
     const uint64_t before = std::exchange(progress.flushed_lsn, progress.streams ? sender->flushed_lsn : 0);
+    if (is_new || !is_connected || has_twin) {
+        progress.confirmed_lsn = 0;
+        progress.is_stranger = false;
+    }
+    progress.compare_with(standby, now_us);
+    if ((progress.is_stranger || (has_twin && standby.is_up)) && !standby.nosync) {
+        findings_.namesakes.set(standby.node);
+        findings_.problem =
+            fmt::format("node {} cannot be a synchronous standby: several WAL receivers are called \"{}\"", standby.id,
+                        standby.name);
+    }
+    // A receiver that connects while the node does not answer may be a copy of that server.
+    progress.is_doubtful = has_twin || progress.is_stranger || std::ranges::count_if(input.standbys, has_name) > 1 ||
+                           (standby.is_lost && (is_new || progress.is_doubtful));
     const bool has_reached_goal = progress.streams && progress.flushed_lsn >= progress.goal_lsn;
     if (has_reached_goal || progress.flushed_lsn > before) {
         progress.worked_us = now_us;

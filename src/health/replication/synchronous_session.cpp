@@ -42,15 +42,16 @@ WITH activity AS MATERIALIZED (
     bool_or(is_watcher) AS is_watcher,
     bool_or(is_keeper AND state_change > now() - interval '3 s') AS sees_keeper,
     bool_or(is_keeper AND state_change > (SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())))
-      AS keeper_works
+      AS keeper_works,
+    bool_or(application_name = '{2}' AND pid <> pg_backend_pid()) AS sees_watcher
   FROM pg_stat_get_activity(NULL), LATERAL (
     SELECT current_setting('application_name') <> '{0}' AS is_watcher,
       application_name = '{0}' AND pid <> pg_backend_pid()
         AND usesysid IN (SELECT oid FROM pg_roles WHERE rolsuper) AS is_keeper) kind)
 SELECT current_setting('synchronous_standby_names'), ({1}),
   current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals, is_watcher, sees_keeper,
-  keeper_works, r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority, r.flush_lsn,
-  pg_current_wal_flush_lsn()
+  keeper_works, sees_watcher, r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority,
+  r.flush_lsn, pg_current_wal_flush_lsn()
 FROM activity LEFT JOIN pg_stat_replication r ON true)sql";
 
 enum class SampleColumn : uint8_t {
@@ -63,6 +64,7 @@ enum class SampleColumn : uint8_t {
     is_watcher,
     sees_keeper,
     keeper_works,
+    sees_watcher,
     pid,
     name,
     streams,
@@ -88,6 +90,7 @@ std::optional<PrimarySample> parse_sample(const PGresult &result) {
                          .is_watcher = text(is_watcher) == "t",
                          .sees_keeper = text(sees_keeper) == "t",
                          .keeper_works = text(keeper_works) == "t",
+                         .sees_watcher = text(sees_watcher) == "t",
                          .obstacle = text(allow_alter_system) == "off" ? "allow_alter_system is off" : ""};
     for (int row = 0; row < PQntuples(&result); row++) {
         sample.flushed_lsn = parse_lsn(text(flushed_lsn, row)).value_or(0);
@@ -143,7 +146,7 @@ void SynchronousSession::poll() {
     if (node >= 0 && primary_.is_closed() && monotonic_now() >= retry_at_) {
         files_ = {};
         primary_.open(target_of(node), deadline(), [this] {
-            const std::string prepare = fmt::format(kPrepareSample, kKeeperName, kSettingsStamp);
+            const std::string prepare = fmt::format(kPrepareSample, kKeeperName, kSettingsStamp, kWatcherName);
             execute(keeper_.begins_as_watcher() ? prepare : claim_statement() + "; " + prepare);
         });
     } else if (primary_.is_idle() && standbys_.empty() && keeper_.begin_sample(monotonic_now_us())) {

@@ -48,6 +48,7 @@ struct PrimarySample {
     bool is_watcher = false;   // this session is no keeper yet, and has ended no session
     bool sees_keeper = false;  // another keeper has asked the server in the last seconds
     bool keeper_works = false; // it has done so since this session began, so it is not this pgbalancer's leftover
+    bool sees_watcher = false; // another pgbalancer stands by to take this keeper's place
     std::vector<Sender> senders = {};
     uint64_t flushed_lsn = 0;  // read after the senders
     std::string obstacle = {}; // why the list cannot be set at this server; empty if it can
@@ -65,6 +66,8 @@ struct StandbyFacts {
     bool nofailover = false; // by its tag or by its flag
     bool is_delayed = false; // by recovery_min_apply_delay
     int priority = 1;        // the tag failover_priority
+    uint64_t own_lsn = 0;    // the end of its WAL, by its own answer; 0 = not known
+    int64_t asked_us = 0;    // it was asked for that position later than this
 };
 
 struct SynchronousStep {
@@ -98,9 +101,10 @@ class SynchronousPolicy {
 
     // What the last call of next() has found.
     struct Findings {
-        NodeSet releasable = {}; // see SynchronousStatus
+        NodeSet releasable = {}; // for this field and the next two, see SynchronousStatus
+        NodeSet namesakes = {};
+        bool is_second = false;
         bool is_changing = false;
-        bool is_second = false;                       // see SynchronousStatus
         std::optional<std::string> foreign_list = {}; // a list that pgbalancer has not set
         std::string problem = {};
     };
@@ -118,8 +122,14 @@ class SynchronousPolicy {
         int64_t worked_us = 0; // when it last advanced, or had all WAL
         uint64_t goal_lsn = 0; // the primary's position at `goal_us`
         int64_t goal_us = 0;
+        uint64_t confirmed_lsn = 0; // the sender had confirmed this by `confirmed_us`; the node must have it too
+        int64_t confirmed_us = 0;
+        bool is_stranger = false; // the node had less, so the sender serves another server
+
+        void compare_with(const StandbyFacts &standby, int64_t now_us);
     };
 
+    bool is_shared(const Input &input);
     void observe(const Input &input, const StandbyFacts &standby);
     std::vector<std::string> choose(const Input &input) const;
     std::string wanted_list(const Input &input) const;
@@ -135,10 +145,11 @@ class SynchronousPolicy {
     std::map<int, Progress> progress_; // by node index
     Findings findings_;
     std::optional<int64_t> keeper_seen_us_; // when this session last saw another keeper, or else when it began
-    std::string replaced_list_;             // is being replaced; a list that 5.1 has stored lacks kManagedListMark
-    std::optional<int64_t> set_us_;         // when the stored list was set
-    bool is_overdue_ = false;               // the server has not loaded that list in time
-    bool wanted_change_ = false;            // the last sample called for another list
+    std::optional<int64_t> watcher_seen_us_;
+    std::string replaced_list_;     // is being replaced; a list that 5.1 has stored lacks kManagedListMark
+    std::optional<int64_t> set_us_; // when the stored list was set
+    bool is_overdue_ = false;       // the server has not loaded that list in time
+    bool wanted_change_ = false;    // the last sample called for another list
     bool was_reset_ = false;
     uint64_t awaited_lsn_ = 0; // at the last sample, commits waited although the standbys had all WAL up to here
     bool was_loaded_ = false;  // the stored list has been seen at the server

@@ -45,6 +45,7 @@ struct SynchronousPromise {
     bool is_managed = false;   // pgbalancer owns synchronous_standby_names
     FixedText<1088> list = {}; // the value that the primary has, or is about to get
     NodeSet holders = {};      // each of these standbys has every acknowledged commit
+    bool is_shared = false;    // another pgbalancer takes over when this one stops, so the holders end with this one
     bool operator==(const SynchronousPromise &) const = default;
 };
 
@@ -70,6 +71,7 @@ struct SynchronousProposal {
 struct SynchronousStatus {
     int64_t sampled_monotonic_us = 0;
     NodeSet releasable = {}; // commits may wait for these standbys, but will not once the standby is taken out
+    NodeSet namesakes = {};  // another server streams under the name of each of these standbys
     bool is_second = false;  // at the last sample, another pgbalancer was managing the primary
     FixedText<256> problem = {};
     FixedText<128> foreign_list = {}; // the last value that was set outside pgbalancer

@@ -38,6 +38,7 @@ struct SavedPromise {
     uint32_t timeline = 0;
     std::string list = {};
     std::vector<std::string> holders = {};
+    bool is_shared = false;
     bool operator==(const SavedPromise &) const = default;
 };
 

@@ -155,6 +155,9 @@ void map_promise(JsonFields &fields, SavedPromise &promise) {
     fields.text("primary", promise.primary);
     fields.number("timeline", promise.timeline);
     fields.text("list", promise.list);
+    if (!fields.writing() || promise.is_shared) {
+        fields.flag("shared", promise.is_shared);
+    }
 }
 
 Json promise_to_json(SavedPromise promise) {

@@ -15,6 +15,9 @@ void SynchronousRecorder::configure(const Config &config) {
 
 void SynchronousRecorder::restore(const SavedNodes &saved) {
     promise_ = saved.promise;
+    if (std::exchange(promise_.is_shared, false)) {
+        promise_.holders.clear();
+    }
     remember_standbys(saved);
 }
 
@@ -101,7 +104,8 @@ void SynchronousRecorder::change_promise(const SynchronousPromise &next) {
                        .is_managed = next.is_managed,
                        .primary = last_primary_address(),
                        .timeline = cluster_.lineage.history.timeline,
-                       .list = std::string(next.list.view())};
+                       .list = std::string(next.list.view()),
+                       .is_shared = next.is_shared};
     for (int i = 0; i < cluster_.size(); i++) {
         if (next.holders[i]) {
             saved.holders.push_back(cluster_.at(i).address());
@@ -128,7 +132,7 @@ void SynchronousRecorder::begin_revision() {
 // because each holder has every commit.
 void SynchronousRecorder::update_record() {
     SynchronousRecord next = record_;
-    next.promise = {.is_managed = promise_.is_managed && !cluster_.is_standby_cluster};
+    next.promise = {.is_managed = promise_.is_managed && !cluster_.is_standby_cluster, .is_shared = promise_.is_shared};
     next.promise.list.set(promise_.list);
     if (!promise_.holders.empty() && promise_.primary == last_primary_address() &&
         promise_.timeline == cluster_.lineage.history.timeline) {

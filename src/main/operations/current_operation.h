@@ -110,6 +110,7 @@ class CurrentOperation {
     struct Exchange {
         std::optional<OperationReportBody> outcome; // the final report, kept until the process is reaped
         std::optional<OperationReportBody> request; // a request for permission, kept until it is answered
+        bool is_overtaken = false;                  // by a server that has become the primary since this failover began
         // Each is a number of Agreement::note_change() that an answer waits for.
         uint64_t choice_change = 0;               // has the node of that request
         std::optional<uint64_t> site_change;      // has changed standby_cluster

@@ -48,6 +48,12 @@ void CurrentOperation::on_promoting(const OperationReportBody &report) {
         parts_.nodes.accept_history_of(report.node);
     }
     exchange_.request = report;
+    const int primary = shared_.primary_node();
+    exchange_.is_overtaken = operation_.kind == OperationKind::failover && group_->promised_node() != report.node &&
+                             primary >= 0 && primary != report.node && primary != operation_.old_primary;
+    if (exchange_.is_overtaken) {
+        return answer_later();
+    }
     parts_.nodes.choose_successor(report.node, operation_.kind == OperationKind::failover && !record_.asked);
     exchange_.choice_change = group_->is_alone() ? group_->note_change() : 0;
     if (is_standby_cluster(parts_.config)) {
@@ -90,6 +96,10 @@ void CurrentOperation::answer_later() {
 // promise, after all have stopped writing to the old primary. A takeover's reset of standby_cluster is part of that
 // agreement, so the next leader finds both or neither.
 bool CurrentOperation::may_promote(int node) {
+    if (exchange_.is_overtaken) {
+        fail_running("another node has become the primary");
+        return false;
+    }
     if (group_->is_alone() ? group_->status_of(exchange_.choice_change) == Agreement::ChangeStatus::pending
                            : !shared_.peers_comply()) {
         return false;

@@ -193,6 +193,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
         {14694, true}, // the new primary is unreachable before its first check, while its promotion is resumed
         {18719}, // a restored primary restarts at the position that it had lost, and a standby has the lost commit
         {.seed = 3, .is_managed = true, .crash_step = 16}, // a failover is killed while it disconnects the standbys
+        {.seed = 2628, .is_managed = true}, // a promotion that was given up ends during the next failover
         // The second of two lone pgbalancers uses the former primary, and the first loses the new one.
         {.seed = 223, .is_managed = true, .troubles = kServerTroubles, .has_second = true},
         // A takeover chooses a node whose history skips the last standby leader's timeline.

@@ -107,6 +107,7 @@ class ModelKeeper {
             const bool is_keeper = other != session_ && !other->is_watcher;
             sample.sees_keeper = sample.sees_keeper || (is_keeper && now_us - other->asked_us < 3 * kSecond);
             sample.keeper_works = sample.keeper_works || (is_keeper && other->asked_us > session_->began_us);
+            sample.sees_watcher = sample.sees_watcher || (other != session_ && other->is_watcher);
             if (is_keeper && !session_->is_watcher && wrong_order_ != WrongOrder::holders_before_rivals_end) {
                 sample.has_rivals = other->has_ended = true;
             }

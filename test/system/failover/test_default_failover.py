@@ -8,6 +8,7 @@ from support import frontend, processes
 from support.balancer import DEFAULT_FAILOVER
 from support.inspection import ctl
 from support.moving_cluster import (
+    RECEIVER_RESTART_SECONDS,
     MovingCluster,
     await_obstacle,
     await_outcome,
@@ -20,7 +21,7 @@ from support.moving_cluster import (
     status_of,
 )
 from support.raw_client import connected
-from support.server_settings import configure
+from support.server_settings import configure, follow
 from support.synchronous_mode import (
     await_health,
     await_holder,
@@ -28,6 +29,7 @@ from support.synchronous_mode import (
     await_samples,
     await_waiting_commit,
     crash_with_paused_replication,
+    holders,
     listed,
 )
 from support.waiting import await_condition
@@ -215,3 +217,58 @@ def test_the_second_pgbalancer_takes_over_only_while_the_listed_standby_streams(
     await_condition(lambda: forecast(second)["ready"], 30)
     ctl(second, "detach", "1")
     await_holders(second, 2)
+
+
+def test_a_restarted_pgbalancer_forgets_its_standbys_if_another_may_have_taken_over(moving, plain):
+    first = plain(backend_tags1="failover_priority=2", startup_grace=1)
+    await_holders(first, 1)
+    second = plain()
+    await_obstacle(second, "another pgbalancer manages the primary")
+    await_samples(moving.primary)
+    first.stop()
+    await_condition(lambda: forecast(second)["ready"], 30)
+    end(moving.nodes[1])
+    await_holders(second, 2)
+    second.query("INSERT INTO written VALUES (1)")
+    second.stop()
+    end(moving.nodes[2])
+    end(moving.primary, signal.SIGKILL)
+    moving.nodes[1].start()
+    first.launch()
+    assert not await_outcome(first, "failover").startswith("succeeded")
+    assert moving.roles() == ["down", "lost", "down"]
+
+
+def test_a_server_that_confirms_commits_under_a_standbys_name_proves_nothing(moving, plain):
+    balancer = plain(backend_tags2="nosync")
+    await_holders(balancer, 1)
+    stranger = moving.add_standby()
+    configure(moving.nodes[1], "primary_conninfo", f"host={stranger.host} port={stranger.port} user=postgres application_name=server1")
+    streaming = "SELECT pid FROM pg_stat_replication WHERE state = 'streaming'"
+    [(sender,)] = await_condition(lambda: stranger.query(streaming), RECEIVER_RESTART_SECONDS)
+    await_holders(balancer)
+    configure(stranger, "primary_conninfo", f"{stranger.scalar('SHOW primary_conninfo')} application_name=server1")
+    with processes.stopped(sender):
+        await_condition(lambda: moving.primary.query(streaming + " AND application_name = 'server1'"), RECEIVER_RESTART_SECONDS)
+        balancer.query("INSERT INTO written VALUES (1)")
+        await_health(balancer, "degraded", 'several WAL receivers are called "server1"')
+        await_holders(balancer)
+        end(moving.primary, signal.SIGKILL)
+        assert not await_outcome(balancer, "failover").startswith("succeeded")
+
+
+def test_a_standby_with_the_default_name_of_another_server_gets_its_own(moving, plain):
+    balancer = plain(backend_tags2="nosync")
+    for server in (moving.add_standby(), moving.nodes[1]):
+        follow(server, moving.primary)
+    await_condition(lambda: "application_name" in balancer.log_text(), 60)
+    await_health(balancer, "ok")
+    assert holders(balancer) == [1] and '"server1"' in listed(moving.primary)
+
+
+def test_a_list_that_is_added_to_postgresql_conf_later_is_named(moving, plain):
+    balancer = plain()
+    await_holder(balancer)
+    moving.primary.set(synchronous_standby_names="mine")
+    moving.primary.reload()
+    await_condition(lambda: "'mine' in the server's files has no effect" in str(forecast(balancer)["remarks"]), 30)

@@ -40,6 +40,10 @@ struct Scene {
         }
         return steps;
     }
+    void answer(uint64_t lsn) {
+        standbys[0].own_lsn = lsn;
+        standbys[0].asked_us = sample.time_us + 1;
+    }
     void list_first() {
         (void)run();
         sample.senders[0].priority = 1;
@@ -95,6 +99,9 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
         {"delayed replay", [](Scene &s) { s.standbys[0].is_delayed = true; }, kToOther},
         {"a lower priority", [](Scene &s) { s.standbys[1].priority = 2; }, kToOther},
         {"a twin", [](Scene &s) { s.sample.senders.push_back({.pid = 3, .name = "A"}); },
+         "record none; record none; set FIRST 1 (\"b\", managed_by_pgbalancer); "},
+        {"the node has what its sender confirms", [](Scene &s) { s.answer(100); }},
+        {"it has less", [](Scene &s) { s.answer(99); },
          "record none; record none; set FIRST 1 (\"b\", managed_by_pgbalancer); "},
         {"the standbys may connect again", disconnect, "wake a; "},
         {"they do not", disconnect, "wake a; record none; set ; ", 20},
