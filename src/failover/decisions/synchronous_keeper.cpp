@@ -116,6 +116,7 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
                        .is_delayed = answers.contains("delayed") && answers.at("delayed") == "true",
                        .priority = backend.tags.failover_priority(),
                        .own_lsn = std::max(position.lsn, position.received_lsn),
+                       .receiver_pid = position.receiver_pid,
                        .asked_us = position.sampled_monotonic_us});
     }
     return all;

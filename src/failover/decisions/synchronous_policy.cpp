@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <fmt/format.h>
 #include <functional>
+#include <ranges>
 #include <tuple>
 #include <utility>
 
@@ -164,14 +165,19 @@ bool SynchronousPolicy::awaits_reply(const PrimarySample &sample) {
 
 // ---- Choosing the standbys ----
 
-// Only its name ties a WAL sender to a node. So the node's later answers must bear out what the sender has confirmed.
-void SynchronousPolicy::Progress::compare_with(const StandbyFacts &standby, int64_t now_us) {
+void SynchronousPolicy::SenderCheck::take(const PrimarySample::Sender &sender, const StandbyFacts &standby,
+                                          int64_t now_us) {
+    if (standby.receiver_pid != 0 && standby.asked_us > first_us) {
+        is_stranger = is_stranger || (receiver_us != 0 && receiver_pid != standby.receiver_pid);
+        receiver_pid = standby.receiver_pid;
+        receiver_us = standby.asked_us;
+    }
     if (standby.own_lsn != 0 && standby.asked_us > confirmed_us) {
         is_stranger = is_stranger || standby.own_lsn < confirmed_lsn;
         confirmed_lsn = 0;
     }
-    if (confirmed_lsn == 0) {
-        confirmed_lsn = flushed_lsn;
+    if (confirmed_lsn == 0 && sender.streams) {
+        confirmed_lsn = sender.flushed_lsn;
         confirmed_us = now_us;
     }
 }
@@ -192,19 +198,25 @@ void SynchronousPolicy::observe(const Input &input, const StandbyFacts &standby)
     progress.is_connected = is_connected;
     progress.was_woken = progress.was_woken && !progress.streams;
     const uint64_t before = std::exchange(progress.flushed_lsn, progress.streams ? sender->flushed_lsn : 0);
-    if (is_new || !is_connected || has_twin) {
-        progress.confirmed_lsn = 0;
-        progress.is_stranger = false;
+    auto checks = std::exchange(progress.checks, {});
+    bool has_stranger = false;
+    bool may_be_twin = has_twin; // of two senders, the node's own may be the one that has ended
+    for (const PrimarySample::Sender &one : sample.senders | std::views::filter(has_name)) {
+        SenderCheck check = checks.try_emplace(one.pid, SenderCheck{.first_us = now_us}).first->second;
+        check.take(one, standby, now_us);
+        check.twin_us = std::exchange(check.has_twin, has_twin) ? now_us : check.twin_us;
+        has_stranger = has_stranger || check.is_stranger;
+        may_be_twin = may_be_twin || (check.receiver_us != 0 && check.receiver_us < check.twin_us);
+        progress.checks.emplace(one.pid, check);
     }
-    progress.compare_with(standby, now_us);
-    if ((progress.is_stranger || (has_twin && standby.is_up)) && !standby.nosync) {
+    if ((has_stranger || (has_twin && standby.is_up)) && !standby.nosync) {
         findings_.namesakes.set(standby.node);
         findings_.problem =
             fmt::format("node {} cannot be a synchronous standby: several WAL receivers are called \"{}\"", standby.id,
                         standby.name);
     }
     // A receiver that connects while the node does not answer may be a copy of that server.
-    progress.is_doubtful = has_twin || progress.is_stranger || std::ranges::count_if(input.standbys, has_name) > 1 ||
+    progress.is_doubtful = may_be_twin || has_stranger || std::ranges::count_if(input.standbys, has_name) > 1 ||
                            (standby.is_lost && (is_new || progress.is_doubtful));
     const bool has_reached_goal = progress.streams && progress.flushed_lsn >= progress.goal_lsn;
     if (has_reached_goal || progress.flushed_lsn > before) {

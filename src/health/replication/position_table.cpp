@@ -140,6 +140,7 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
     now.servers = sample.servers;
     now.lsn = sample.lsn;
     now.received_lsn = sample.received_lsn;
+    now.receiver_pid = sample.receiver_pid;
     now.sampled_monotonic_us = sample.queried_us;
     now.replay_is_blocked = sample.replay_is_blocked;
     now.cancels_reads = sample.cancels_reads;

@@ -67,7 +67,8 @@ struct StandbyFacts {
     bool is_delayed = false; // by recovery_min_apply_delay
     int priority = 1;        // the tag failover_priority
     uint64_t own_lsn = 0;    // the end of its WAL, by its own answer; 0 = not known
-    int64_t asked_us = 0;    // it was asked for that position later than this
+    int receiver_pid = 0;    // likewise
+    int64_t asked_us = 0;    // it was asked for these two later than this
 };
 
 struct SynchronousStep {
@@ -111,6 +112,20 @@ class SynchronousPolicy {
     const Findings &findings() const { return findings_; }
 
   private:
+    // Only its name ties a WAL sender to a node. So the node's later answers must bear out what the sender shows.
+    struct SenderCheck {
+        int64_t first_us = 0;
+        int receiver_pid = 0;       // one receiver is at the other end, as long as the sender lives
+        int64_t receiver_us = 0;    // when the node last showed it; 0 = never
+        uint64_t confirmed_lsn = 0; // the sender had confirmed this by `confirmed_us`
+        int64_t confirmed_us = 0;
+        bool has_twin = false;
+        int64_t twin_us = 0;      // since when it is the only sender with that name
+        bool is_stranger = false; // it serves another server
+
+        void take(const PrimarySample::Sender &sender, const StandbyFacts &standby, int64_t now_us);
+    };
+
     struct Progress {
         int pid = 0; // of its last WAL sender
         bool streams = false;
@@ -122,11 +137,7 @@ class SynchronousPolicy {
         int64_t worked_us = 0; // when it last advanced, or had all WAL
         uint64_t goal_lsn = 0; // the primary's position at `goal_us`
         int64_t goal_us = 0;
-        uint64_t confirmed_lsn = 0; // the sender had confirmed this by `confirmed_us`; the node must have it too
-        int64_t confirmed_us = 0;
-        bool is_stranger = false; // the node had less, so the sender serves another server
-
-        void compare_with(const StandbyFacts &standby, int64_t now_us);
+        std::map<int, SenderCheck> checks = {}; // of the senders with its name, by process ID
     };
 
     bool is_shared(const Input &input);

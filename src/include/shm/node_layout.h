@@ -337,6 +337,7 @@ struct NodePosition {
     uint32_t timeline = 0;
     uint64_t flushed_lsn = 0;         // primary: end of the WAL that it has on disk and can send
     uint64_t received_lsn = 0;        // standby: end of the WAL that it has on disk
+    int receiver_pid = 0;             // standby: its working WAL receiver; 0 = none, or hidden
     int64_t sampled_monotonic_us = 0; // taken before the server was asked for these positions
     // The standby has replayed everything that the primary had written by this monotonic time. 0 = not known. The value
     // never decreases, except to 0.

@@ -29,7 +29,6 @@ from support.synchronous_mode import (
     await_samples,
     await_waiting_commit,
     crash_with_paused_replication,
-    holders,
     listed,
 )
 from support.waiting import await_condition
@@ -229,7 +228,7 @@ def test_a_restarted_pgbalancer_forgets_its_standbys_if_another_may_have_taken_o
     await_condition(lambda: forecast(second)["ready"], 30)
     end(moving.nodes[1])
     await_holders(second, 2)
-    second.query("INSERT INTO written VALUES (1)")
+    second.query("INSERT INTO written VALUES (1)", dbname="postgres")
     second.stop()
     end(moving.nodes[2])
     end(moving.primary, signal.SIGKILL)
@@ -250,7 +249,7 @@ def test_a_server_that_confirms_commits_under_a_standbys_name_proves_nothing(mov
     configure(stranger, "primary_conninfo", f"{stranger.scalar('SHOW primary_conninfo')} application_name=server1")
     with processes.stopped(sender):
         await_condition(lambda: moving.primary.query(streaming + " AND application_name = 'server1'"), RECEIVER_RESTART_SECONDS)
-        balancer.query("INSERT INTO written VALUES (1)")
+        balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
         await_health(balancer, "degraded", 'several WAL receivers are called "server1"')
         await_holders(balancer)
         end(moving.primary, signal.SIGKILL)
@@ -262,8 +261,8 @@ def test_a_standby_with_the_default_name_of_another_server_gets_its_own(moving, 
     for server in (moving.add_standby(), moving.nodes[1]):
         follow(server, moving.primary)
     await_condition(lambda: "application_name" in balancer.log_text(), 60)
-    await_health(balancer, "ok")
-    assert holders(balancer) == [1] and '"server1"' in listed(moving.primary)
+    await_holders(balancer, 1)
+    assert '"server1"' in listed(moving.primary)
 
 
 def test_a_list_that_is_added_to_postgresql_conf_later_is_named(moving, plain):

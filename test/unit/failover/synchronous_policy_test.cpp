@@ -103,6 +103,15 @@ TEST(the_record_gives_up_its_holders_before_the_list_changes) {
         {"the node has what its sender confirms", [](Scene &s) { s.answer(100); }},
         {"it has less", [](Scene &s) { s.answer(99); },
          "record none; record none; set FIRST 1 (\"b\", managed_by_pgbalancer); "},
+        {"its receiver has changed, but the sender has not",
+         [](Scene &s) {
+             s.standbys[0].receiver_pid++;
+             s.answer(100);
+             (void)s.run(1);
+             s.standbys[0].receiver_pid++;
+             s.answer(100);
+         },
+         "record none; record none; set FIRST 1 (\"b\", managed_by_pgbalancer); "},
         {"the standbys may connect again", disconnect, "wake a; "},
         {"they do not", disconnect, "wake a; record none; set ; ", 20},
         {"strict",
