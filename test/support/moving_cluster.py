@@ -56,6 +56,9 @@ def end(server: PostgresServer, signum: int = signal.SIGQUIT) -> None:
 
         def gone():
             reap(server)
+            # A postmaster can miss a signal that arrives just before it sleeps, and then kills its stopped processes a minute late.
+            if signum == signal.SIGQUIT and processes.is_alive(pid):
+                processes.send_signal(pid, signum)
             return not any(processes.is_alive(process) for process in family)
 
         await_condition(gone, 30, f"the server on port {server.port} has ended")

@@ -106,7 +106,10 @@ def test_a_failover_at_the_other_site_is_followed(sites):
     await_condition(lambda: "pgbalancer_site" in slots(a.nodes[1]), 30, "the standby keeps WAL for the other site")
     with writers_at(sites, a) as writers:
         await_commits(writers)
+        sites.link.cut()  # or else site B may get a commit that the synchronous standby lacks, and diverge
+        await_commits(writers)
         end(a.nodes[0])
+        sites.link.mend()
         assert await_outcome(a.balancer, "failover").startswith("succeeded")
         await_commits(writers)
     await_senders(a.nodes[1], {"standby_cluster": "pgbalancer_site"})

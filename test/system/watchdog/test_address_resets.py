@@ -149,10 +149,9 @@ WAYS = {
 }
 
 
-# The upgrade must end before the other members elect a leader, which it may not beside the long tests with five machines.
 @pytest.mark.parametrize("way", [pytest.param(way, marks=[pytest.mark.long, pytest.mark.timed] * (way != "expiry")) for way in WAYS])
 def test_idle_and_waiting_clients_are_disconnected_when_the_address_leaves(make_lab, way):
-    lab = make_lab()
+    lab = make_lab(wd_election_timeout="5s")  # the upgrade must end before the others elect a leader, also on a busy machine
     with clients_of(lab) as earlier:
         upgrade(lab.balancers[0])
         assert relay_pids(lab.balancers[0])
