@@ -67,5 +67,9 @@ class CancelingWriters:
         lost = set(told) - set(read_rows())
         assert not lost, f"{len(lost)} of {len(told)} acknowledged commits are lost"
 
+    def longest_gap(self) -> float:
+        """Returns the longest time from a crash until the next commit, in seconds."""
+        return max(self._gaps)
+
     def figures(self) -> str:
         return f"FIGURES {len(self._acknowledged)} commits; writes resumed after {min(self._gaps):.1f} to {max(self._gaps):.1f} s"

@@ -126,6 +126,9 @@ class SiteDrafter {
         if (!wishes_.address.empty()) {
             require("delegate_ip", wishes_.address, before_.delegate_ip == wishes_.address);
         }
+        required_.push_back(
+            {.comment = "A majority of the members confirms the primary's loss, so less time is needed."});
+        require("failover_confirm_time", "2s", true);
         required_.push_back({.comment =
                                  "Commits wait for a standby, if there is one. Slots keep WAL for a standby that "
                                  "is away.\nA former primary that returns becomes a standby."});

@@ -196,6 +196,11 @@ Status add_database_to_conninfo(RunningOperation &op, int node);
 // included, because it uses that login after a switchover. Does nothing until the role has replication_password.
 Status pass_on_replication_password(RunningOperation &op);
 
+// ---- former_primaries.cpp ----
+
+// For a round: makes each replaced primary read-only. Undoes that at the primary and at the standbys.
+Status keep_former_primaries_read_only(RunningOperation &op);
+
 // ---- restore_command.cpp: a restore_command that hangs, for example when the archive's machine is lost ----
 
 // While the command runs, the standby neither leaves recovery nor connects to a primary, and it reads no configuration.

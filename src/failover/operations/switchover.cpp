@@ -125,6 +125,9 @@ class Switchover {
                 losses += warnings_.substr(begin, warnings_.find(';', begin + 1) - begin);
             }
         }
+        if (const auto role = op_.query_row(primary_, "SHOW is_superuser"); role && role->front() == "off") {
+            losses += "; the primary may have unlogged tables, which only a superuser as cluster_admin_user can see";
+        }
         if (losses.empty() || !op_.keeps_data) {
             return Ok{};
         }

@@ -43,11 +43,11 @@ WITH activity AS MATERIALIZED (
     bool_or(is_keeper AND state_change > now() - interval '3 s') AS sees_keeper,
     bool_or(is_keeper AND state_change > (SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())))
       AS keeper_works,
-    bool_or(application_name = '{2}' AND pid <> pg_backend_pid()) AS sees_watcher
+    bool_or(application_name = '{2}' AND is_other) AS sees_watcher
   FROM pg_stat_get_activity(NULL), LATERAL (
     SELECT current_setting('application_name') <> '{0}' AS is_watcher,
-      application_name = '{0}' AND pid <> pg_backend_pid()
-        AND usesysid IN (SELECT oid FROM pg_roles WHERE rolsuper) AS is_keeper) kind)
+      pid <> pg_backend_pid() AND usesysid IN (SELECT oid FROM pg_roles WHERE rolsuper) AS is_other) kind,
+    LATERAL (SELECT application_name = '{0}' AND is_other AS is_keeper) keeper)
 SELECT current_setting('synchronous_standby_names'), ({1}),
   current_setting('allow_alter_system', true), is_current, commits_wait, has_rivals, is_watcher, sees_keeper,
   keeper_works, sees_watcher, r.pid, r.application_name, r.state IN ('streaming', 'stopping'), r.sync_priority,

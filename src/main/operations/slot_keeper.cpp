@@ -49,7 +49,8 @@ void SlotKeeper::check_slots() {
     }
     began_ = monotonic_now();
     seen_event_ = shared_.last_event();
-    if (!is_regular && standbys_to_name(last_answers(shared_, config_)).empty()) {
+    if (!is_regular && !has_former_primaries(shared_, config_) &&
+        standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
     const Status started = start("slots", [this](OperationContext context) {

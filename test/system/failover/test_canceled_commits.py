@@ -1,5 +1,6 @@
 """A cancel request must not make a commit succeed that no standby has."""
 
+import math
 from functools import partial
 
 import pytest
@@ -13,8 +14,9 @@ from support.inspection import ctl
 from support.moving_cluster import MovingCluster, await_outcome, recovery, worker_process
 from support.raw_client import cancel, connected
 from support.server_settings import configure
+from support.speed_limits import ALONE
 from support.synchronous_mode import await_holders, await_waiting_commit, crash_with_paused_replication
-from support.waiting import await_condition
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -142,8 +144,9 @@ def test_no_commit_succeeds_alone_when_the_request_hits_it_in_silence(moving, ba
         assert errors(session.receive_ready()) == []
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(30, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
-def test_writers_that_cancel_lose_nothing_in_failovers_with_paused_replication(moving, guard, rounds):
+@pytest.mark.parametrize("rounds, limit", [(1, math.inf), pytest.param(30, 4 * PATIENCE, marks=[*ALONE, pytest.mark.timeout(1800)])],
+                         ids=["1", "30"])
+def test_writers_that_cancel_lose_nothing_in_failovers_with_paused_replication(moving, guard, rounds, limit):
     balancer = guard(**DEFAULT_FAILOVER | recovery(moving), failover_confirm_time=None)
     with CancelingWriters(partial(balancer.connect, dbname="postgres")) as writers:
         for number in range(rounds):
@@ -156,3 +159,4 @@ def test_writers_that_cancel_lose_nothing_in_failovers_with_paused_replication(m
             if number + 1 < rounds:
                 ctl(balancer, "recover", str(old), "--wait", "120")
     print(writers.figures())
+    assert writers.longest_gap() <= limit

@@ -354,6 +354,14 @@ def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
     await_condition(lambda: "unlogged tables in these databases: template1" in balancer.log_text(), 30, "it is asked again")
 
 
+def test_a_switchover_that_cannot_see_unlogged_tables_needs_consent(moving, guard):
+    moving.primary.query("CREATE UNLOGGED TABLE cache (n int); GRANT EXECUTE ON FUNCTION pg_promote TO health")
+    moving.await_replay()
+    balancer = guard(cluster_admin_user=None, demote_command="false", follow_primary_command="true")
+    refused = switch_over(balancer, 1)
+    assert refused.startswith("failed") and "--yes" in refused and "may have unlogged tables" in refused, refused
+
+
 def test_what_a_switchover_leaves_behind_is_named_and_needs_consent(moving, guard):
     configure_all([moving.primary], synchronous_standby_names="server2")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")

@@ -18,6 +18,7 @@ from support.moving_cluster import (
     forecast,
     outcomes,
     primary_of,
+    recovery,
     status_of,
 )
 from support.raw_client import connected
@@ -37,6 +38,7 @@ from support.writers import SCHEMA, Writers
 pytestmark = pytest.mark.pooler_only
 
 WATCHER = "pgbalancer synchronous_mode, watching"
+INSERT = "INSERT INTO written VALUES (-1)"
 NAMES = {f"backend_application_name{node}": f"server{node}" for node in range(3)}
 
 
@@ -107,18 +109,60 @@ def test_where_the_mode_cannot_be_set_up_only_a_request_promotes(moving, plain):
     await_writes(balancer)
 
 
+def is_read_only(server) -> bool:
+    return server.scalar("SHOW default_transaction_read_only") == "on"
+
+
 def test_a_former_primary_that_returns_acknowledges_no_write(moving, plain):
     balancer = plain()
     await_holder(balancer)
     end(moving.primary, signal.SIGKILL)
     assert await_outcome(balancer, "failover").startswith("succeeded")
+    balancer.stop()
     moving.primary.start()
-    with connected(moving.primary) as direct:
-        direct.send(frontend.query("INSERT INTO written VALUES (-1)"))
+    with connected(moving.primary) as direct, connected(moving.primary) as idle:
+        direct.send(frontend.query(INSERT))
         await_waiting_commit(moving.primary)
+        balancer.start()
         await_condition(lambda: status_of(balancer, 0) == "quarantined")
         await_writes(balancer)
-        assert direct.is_silent(0.5) and moving.primary.query("TABLE written") == []
+        assert b"Z" not in [message.kind for message in direct.receive_to_end()]
+        await_condition(lambda: is_read_only(moving.primary))
+        assert idle.value("SHOW transaction_read_only") == "on"
+
+
+def test_a_former_primary_without_a_list_takes_no_write_until_it_is_chosen_again(moving, plain):
+    old, new, other = moving.nodes
+    balancer = plain(**{f"backend_tags{node}": "nosync" for node in (1, 2)})
+    await_writes(balancer)
+    end(old, signal.SIGKILL)
+    await_outcome(balancer, "failover")
+    await_condition(lambda: balancer.command("ctl", "promote", "1", "--force", "--wait", "30").returncode == 0, 30)
+    old.start()
+    await_condition(lambda: is_read_only(old), 20)
+    with connected(old) as direct:
+        assert [message.sqlstate for message in direct.ask(frontend.query(INSERT)) if message.kind == b"E"] == ["25006"]
+        direct.send(frontend.query(f"BEGIN READ WRITE; {INSERT}; COMMIT"))
+        await_waiting_commit(old)
+    end(new, signal.SIGKILL)
+    end(other, signal.SIGKILL)
+    await_condition(lambda: status_of(balancer, 1) == "down")
+    await_condition(lambda: balancer.command("ctl", "attach", "0", "--force").returncode == 0, 30)
+    await_condition(lambda: not is_read_only(old))
+    balancer.query(INSERT, dbname="postgres")
+
+
+def test_a_former_primary_that_was_read_only_is_writable_after_a_recovery_and_a_switchover(moving, plain):
+    balancer = plain(**recovery(moving), switchover_via_sql="on")
+    await_holder(balancer)
+    end(moving.primary, signal.SIGKILL)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    moving.primary.start()
+    await_condition(lambda: is_read_only(moving.primary), 20)
+    ctl(balancer, "recover", "0", "--yes", "--wait", "120")
+    ctl(balancer, "promote", "0")
+    assert await_outcome(balancer, "switchover").startswith("succeeded")
+    balancer.query(INSERT, dbname="postgres")
 
 
 def test_the_list_goes_when_failover_is_turned_off(moving, plain):
@@ -236,6 +280,17 @@ def test_a_restarted_pgbalancer_forgets_its_standbys_if_another_may_have_taken_o
     first.launch()
     assert not await_outcome(first, "failover").startswith("succeeded")
     assert moving.roles() == ["down", "lost", "down"]
+
+
+def test_a_client_with_the_name_of_a_second_pgbalancer_costs_no_failover(moving, plain):
+    with connected(moving.primary, application_name=WATCHER):
+        balancer = plain(startup_grace=1)
+        await_holder(balancer)
+        await_samples(moving.primary)
+        balancer.stop()
+    end(moving.primary, signal.SIGKILL)
+    balancer.launch()
+    assert await_outcome(balancer, "failover").startswith("succeeded")
 
 
 def test_a_server_that_confirms_commits_under_a_standbys_name_proves_nothing(moving, plain):

@@ -18,8 +18,8 @@ from support.machines.group import VIRTUAL_ADDRESS, on_each
 from support.machines.load import LOGIN, Load
 from support.machines.state import check_units, is_complete, leader
 from support.paths import ROOT
-from support.speed_limits import speed_limit
-from support.waiting import await_condition
+from support.speed_limits import ALONE, speed_limit
+from support.waiting import PATIENCE, await_condition
 
 pytestmark = pytest.mark.timeout(1500)
 
@@ -129,11 +129,12 @@ def test_each_role_reboots(site, limit):
             machine.boot()
 
 
-def test_writers_that_cancel_lose_nothing_in_30_failovers(site):
+@pytest.mark.parametrize("rounds, limit", [(30, math.inf), pytest.param(6, 4 * PATIENCE, marks=ALONE)], ids=["30", "timed"])
+def test_writers_that_cancel_lose_nothing_in_failovers(site, rounds, limit):
     machines = site.machines
     machines.primary().query("CREATE TABLE written (n int); GRANT ALL ON written TO app")
     with CancelingWriters(partial(machines.connect, VIRTUAL_ADDRESS, 9999, **LOGIN), machines.client.entered) as writers:
-        for _ in range(30):
+        for _ in range(rounds):
             old = machines.primary()
             await_condition(lambda: re.search(r"node \d would be promoted", old.run("pgbalancer ctl forecast").stdout), 60)
             writers.await_commits()
@@ -145,6 +146,7 @@ def test_writers_that_cancel_lose_nothing_in_30_failovers(site):
             await_condition(lambda: is_complete(machines), 120, interval=0.25)
     site.load.check_commits()
     print(writers.figures())
+    assert writers.longest_gap() <= limit
 
 
 @speed_limit(2)
