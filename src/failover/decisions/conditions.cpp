@@ -500,10 +500,12 @@ constexpr Condition kConditions[] = {
      .problem = stays_on_timeline,
      .hint = "remove the setting and restart the standby"},
 
-    // Read from the configuration files, because pgbalancer's own connections override the setting.
+    // Read from the configuration files, because pgbalancer's own connections override the setting. A promotion
+    // removes pgbalancer's own entry (operations/former_primaries.cpp).
     {.name = "read_only",
-     .query = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
-              "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
+     .query =
+         "SELECT CASE setting WHEN 'tru' THEN 'own' ELSE (setting ~* '^(on|t|y|1)')::text END FROM pg_file_settings "
+         "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
      .needs_superuser = true,
      .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
      .problem = would_be_read_only,

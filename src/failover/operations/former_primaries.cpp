@@ -2,7 +2,8 @@
 // directly.
 //
 // The server is not stopped, because an operator may need its rows, and auto_recovery needs a server that answers. The
-// setting is stored, so it also holds after a restart while pgbalancer is down. A recovery replaces that file.
+// setting is stored, so it also holds after a restart while pgbalancer is down. A recovery keeps the entry,
+// so a round removes it from a standby, and so does a promotion.
 #include "common/log.h"
 #include "config/other_site.h"
 #include "failover/commit_holders.h"
@@ -15,7 +16,8 @@ namespace pgbalancer {
 namespace {
 
 constexpr const char *kReadOnlySetting = "default_transaction_read_only";
-// PostgreSQL reads this as true. The spelling tells pgbalancer's entry from an operator's.
+// PostgreSQL reads this as true. The spelling tells pgbalancer's entry from an operator's, also in the condition
+// read_only.
 constexpr std::string_view kOwnReadOnly = "tru";
 
 // The setting does not reach a transaction that has begun. A commit that waits for a standby gets no success either.
@@ -56,11 +58,16 @@ Status make_writable(RunningOperation &op, int node) {
 
 } // namespace
 
+Status end_read_only(RunningOperation &op, int node) {
+    const Result<AlteredValue> value = altered_value(op, node, kReadOnlySetting);
+    return value && *value == kOwnReadOnly ? make_writable(op, node) : Ok{};
+}
+
 bool has_former_primaries(const SharedState &shared, const Config &config) {
     bool found = false;
     for (int node = 0; !found && node < shared.node_count(); node++) {
         const NodeSnapshot seen = current_snapshot(shared, node);
-        found = seen.former_primary || is_replaced_primary(seen) || last_answers(shared, node)["read_only"] == "true";
+        found = seen.former_primary || is_replaced_primary(seen) || last_answers(shared, node)["read_only"] == "own";
     }
     return found && manages_former_primaries(shared, config);
 }

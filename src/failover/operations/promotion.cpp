@@ -501,6 +501,7 @@ Status promote_over_sql(RunningOperation &op, int node, std::chrono::millisecond
 }
 
 Status promote(RunningOperation &op, int node) {
+    (void)end_read_only(op, node); // the next round tries again, and logs the error
     // The new primary commits nothing until the record names it. If this statement arrives late, commits only wait.
     if (commit_holders(op.shared).needs_proof) {
         const Status set = alter_setting(op, node, "synchronous_standby_names", std::string(kAwaitNoStandby));

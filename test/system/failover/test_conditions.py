@@ -354,8 +354,10 @@ def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
     await_condition(lambda: "unlogged tables in these databases: template1" in balancer.log_text(), 30, "it is asked again")
 
 
+@pytest.mark.since_postgres(15)
 def test_a_switchover_that_cannot_see_unlogged_tables_needs_consent(moving, guard):
-    moving.primary.query("CREATE UNLOGGED TABLE cache (n int); GRANT EXECUTE ON FUNCTION pg_promote TO health")
+    moving.primary.query("CREATE UNLOGGED TABLE cache (n int); GRANT EXECUTE ON FUNCTION pg_promote, pg_reload_conf TO health; "
+                         "GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name TO health; GRANT pg_checkpoint TO health")
     moving.await_replay()
     balancer = guard(cluster_admin_user=None, demote_command="false", follow_primary_command="true")
     refused = switch_over(balancer, 1)
