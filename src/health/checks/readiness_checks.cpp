@@ -27,8 +27,20 @@ constexpr auto kConditionsPollInterval = 250ms;
 constexpr auto kConditionsPeriod = 10s;
 constexpr auto kWaitingCommitsPeriod = 1s;
 constexpr auto kCostlyConditionsPeriod = 5min;
+constexpr auto kWaitAfterFailover = 1s;
 
 } // namespace
+
+bool NodeChanges::call_for_check() {
+    if (Operation last; shared_.read_operation(shared_.last_operation(), last)) {
+        const bool is_new = std::exchange(operation_, last.id) != last.id;
+        if (last.kind == OperationKind::failover &&
+            (last.state == OperationState::running || (is_new && last.state == OperationState::succeeded))) {
+            waits_until_ = monotonic_now() + kWaitAfterFailover;
+        }
+    }
+    return monotonic_now() >= waits_until_ && shared_.nodes_generation() != generation_;
+}
 
 // ---- LoginChecker ----
 
@@ -69,8 +81,8 @@ void LoginChecker::poll() {
     const bool has_new_timeline = shared_.has_standby_leader() && result_.status_monotonic_us != 0 &&
                                   shared_.read_observation(index_, seen) && seen.outcome == CheckOutcome::answered &&
                                   seen.timeline > result_.server_status.timeline;
-    if (idle && (due || has_new_timeline || shared_.nodes_generation() != nodes_generation_)) {
-        nodes_generation_ = shared_.nodes_generation();
+    if (idle && (changes_.call_for_check() || due || has_new_timeline)) {
+        changes_.note_check();
         began_ = monotonic_now();
         current_ = 0;
         next_.arm<&LoginChecker::try_next>(loop_, 0us, this);
@@ -239,15 +251,14 @@ std::optional<LoginPurpose> ConditionWatch::working_login() const {
 void ConditionWatch::poll() {
     const auto passed = monotonic_now() - queried_at_;
     const bool busy = !connection_.is_closed();
-    const bool due = queried_at_ == 0ns || passed >= kConditionsPeriod ||
-                     (!busy && shared_.nodes_generation() != nodes_generation_) ||
+    const bool due = queried_at_ == 0ns || passed >= kConditionsPeriod || (changes_.call_for_check() && !busy) ||
                      (!busy && commits_wait_ && passed >= kWaitingCommitsPeriod);
     const auto purpose = due ? working_login() : std::nullopt;
     if (!purpose || addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
         return;
     }
     queried_at_ = monotonic_now();
-    nodes_generation_ = shared_.nodes_generation();
+    changes_.note_check();
     connection_.close(); // abandons a query that has not been answered for a whole period
     connection_.open(addresses_.target(index_, backend(), login_for(*purpose, config_, backend())),
                      NodeConnection::kNoDeadline, [this] { begin_queries(); });

@@ -21,6 +21,22 @@
 
 namespace pgbalancer {
 
+// Tells when a change of any node's role or status calls for a new check. A failover changes the nodes several times,
+// and all members would log in to all servers each time. That would delay the first commits, so such changes wait.
+class NodeChanges {
+  public:
+    explicit NodeChanges(const SharedState &shared) : shared_(shared), operation_(shared.last_operation()) {}
+
+    bool call_for_check(); // call it regularly
+    void note_check() { generation_ = shared_.nodes_generation(); }
+
+  private:
+    const SharedState &shared_;
+    uint64_t generation_ = 0;
+    uint64_t operation_; // the last one that was seen
+    std::chrono::nanoseconds waits_until_{0};
+};
+
 // LoginChecker periodically tests whether a server still accepts each of pgbalancer's logins.
 //
 // Persistent connections do not show that a login has stopped working, and the privileges that a failover needs are
@@ -58,8 +74,8 @@ class LoginChecker {
     size_t current_ = 0;                   // index of the login being tested; attempts_.size() if there is none
     NodeConnection::Deadline deadline_{0}; // for the current login and its queries
     NodeLogins result_;
-    bool skips_status_ = false;     // the server has refused the failover's query, and no failover needs it
-    uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() when the last round began
+    bool skips_status_ = false; // the server has refused the failover's query, and no failover needs it
+    NodeChanges changes_{shared_};
     std::chrono::nanoseconds began_{0};
     TimerEvent period_;
     TimerEvent next_;
@@ -96,7 +112,7 @@ class ConditionWatch {
     const AddressBook &addresses_;
     const Config &config_;
     int index_;
-    uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() at the last query
+    NodeChanges changes_{shared_};
     std::chrono::nanoseconds queried_at_{0};
     std::chrono::nanoseconds costly_queried_at_{0};
     bool commits_wait_ = false;
