@@ -119,10 +119,10 @@ std::string loss_by_following(const SharedState &shared) {
         std::ranges::replace(slots, '\n', ' ');
         loss += "; the other site lacks these logical slots: " + slots;
     }
-    if (const std::string &databases = answers["unlogged_tables"]; !databases.empty()) {
-        loss += "; it lacks the rows of the unlogged tables in these databases: " + databases;
-    }
-    return loss;
+    // The answer can be minutes old, so an empty one proves nothing.
+    const std::string &databases = answers["unlogged_tables"];
+    return loss + "; the rows of all unlogged tables stay behind" +
+           (databases.empty() ? "" : ", as in these databases: " + databases);
 }
 
 void record_loss(SharedState &shared, int node, const std::string &loss) {

@@ -238,8 +238,8 @@ def test_sites_with_different_settings_swap(sites):
 def test_a_swap_serves_reads_although_a_server_of_the_other_site_is_down(sites):
     a, b = sites.a, sites.b
     a.nodes[0].query("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')")
-    a.nodes[0].query("CREATE UNLOGGED TABLE cache (n int)")
     sites.start()
+    a.nodes[0].query("CREATE UNLOGGED TABLE cache (n int)")
 
     def names_the_losses() -> bool:
         unasked = a.bctl("site", "follow", b.address)
