@@ -98,7 +98,7 @@ int Supervisor::run() {
         state_.after_turn();
         wake_workers_after_change();
         event_command_.check();
-        slots_.check(!stopping_ && !operations_.running());
+        slots_.check(stopping_.has_value(), operations_.running());
         parameters_.check(stopping_.has_value());
         upgrade_.advance();
         if (upgrade_.is_saved()) {

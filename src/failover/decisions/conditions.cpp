@@ -501,7 +501,7 @@ constexpr Condition kConditions[] = {
      .hint = "remove the setting and restart the standby"},
 
     // Read from the configuration files, because pgbalancer's own connections override the setting. A promotion
-    // removes pgbalancer's own entry (operations/former_primaries.cpp).
+    // removes pgbalancer's own entry (failover/former_primaries.h).
     {.name = "read_only",
      .query =
          "SELECT CASE setting WHEN 'tru' THEN 'own' ELSE (setting ~* '^(on|t|y|1)')::text END FROM pg_file_settings "

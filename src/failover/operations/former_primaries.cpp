@@ -1,15 +1,11 @@
-// former_primaries.cpp: makes a replaced primary that runs again read-only, for the clients that connect to it
-// directly.
-//
-// The server is not stopped, because an operator may need its rows, and auto_recovery needs a server that answers. The
-// setting is stored, so it also holds after a restart while pgbalancer is down. A recovery keeps the entry,
-// so a round removes it from a standby, and so does a promotion.
+#include "failover/former_primaries.h"
+
 #include "common/log.h"
 #include "config/other_site.h"
 #include "failover/commit_holders.h"
 #include "failover/conditions.h"
-#include "failover/node_slots.h"
 #include "failover/operations/steps.h"
+#include "shm/node_report.h"
 
 namespace pgbalancer {
 
@@ -25,16 +21,16 @@ constexpr const char *kEndWriters =
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' "
     "AND pid <> pg_backend_pid() AND (backend_xid IS NOT NULL OR state = 'idle in transaction')";
 
-// Of two lone pgbalancers, the second may have the outdated view.
-bool manages_former_primaries(const SharedState &shared, const Config &config) {
-    return wanted_synchronous_mode(config) != SynchronousMode::off && !is_standby_cluster(config) &&
-           !shared.synchronous().status.read().is_second;
+// After `attach --force`, the replaced primary can have the later timeline.
+bool is_replaced_primary(const NodeSnapshot &node) {
+    return node.role == NodeRole::primary && (node.fault == NodeFault::older_timeline ||
+                                              (node.fault == NodeFault::second_primary && node.former_primary));
 }
 
-// Only the timeline proves which of two primaries was replaced.
-bool is_replaced_primary(const NodeSnapshot &node) {
-    return node.status == NodeStatus::quarantined && node.role == NodeRole::primary &&
-           node.fault == NodeFault::older_timeline;
+bool must_be_read_only(const RunningOperation &op, int node) {
+    return is_replaced_primary(op.snapshot(node)) && wanted_synchronous_mode(op.config) != SynchronousMode::off &&
+           !is_standby_cluster(op.config) && !op.shared.in_maintenance() && op.backend(node).allow_to_failover &&
+           op.backend(op.operation.node).allow_to_failover;
 }
 
 Status make_read_only(RunningOperation &op, int node, bool has_list) {
@@ -56,6 +52,22 @@ Status make_writable(RunningOperation &op, int node) {
     return done ? reload_server(op, node) : done;
 }
 
+Status update_setting(RunningOperation &op, const ServerQuery &query) {
+    enum Column : uint8_t { kIsStandby, kList, kSetting, kIsReadOnly, kColumns };
+    const int node = query.node;
+    const auto *row = query.row(kColumns);
+    if (row == nullptr) {
+        return query.answer || !must_be_read_only(op, node)
+                   ? Status(Ok{})
+                   : make_error("{}: {}", op.name(node), query.answer.error().message);
+    }
+    if (node == op.operation.node || (*row)[kIsStandby] == "t") {
+        return (*row)[kSetting] == kOwnReadOnly ? make_writable(op, node) : Ok{};
+    }
+    const bool is_due = must_be_read_only(op, node) && (*row)[kIsReadOnly] != "t";
+    return is_due ? make_read_only(op, node, !(*row)[kList].empty()) : Ok{};
+}
+
 } // namespace
 
 Status end_read_only(RunningOperation &op, int node) {
@@ -63,45 +75,37 @@ Status end_read_only(RunningOperation &op, int node) {
     return value && *value == kOwnReadOnly ? make_writable(op, node) : Ok{};
 }
 
-bool has_former_primaries(const SharedState &shared, const Config &config) {
+// Of two lone pgbalancers, the second may have the outdated view.
+bool has_former_primaries(const SharedState &shared) {
     bool found = false;
     for (int node = 0; !found && node < shared.node_count(); node++) {
         const NodeSnapshot seen = current_snapshot(shared, node);
         found = seen.former_primary || is_replaced_primary(seen) || last_answers(shared, node)["read_only"] == "own";
     }
-    return found && manages_former_primaries(shared, config);
+    return found && !shared.synchronous().status.read().is_second;
 }
 
-Status keep_former_primaries_read_only(RunningOperation &op) {
-    const int primary = op.operation.node;
+bool run_former_primaries_round(OperationContext context, bool has_failed) {
+    const auto surroundings = real_surroundings(context);
+    RunningOperation op(context, *surroundings);
     const auto statement = [](int) {
         return fmt::format("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), setting, "
                            "setting ~* '^(on|t|y|1)' FROM (SELECT) one LEFT JOIN pg_file_settings ON name = '{}' "
                            "ORDER BY seqno DESC LIMIT 1",
                            kReadOnlySetting);
     };
-    enum Column : uint8_t { kIsStandby, kList, kSetting, kIsReadOnly, kColumns };
-    Status result = Ok{};
-    for (const ServerQuery &query : op.query_nodes(reachable_nodes(op, primary), statement, kStatementTime)) {
-        const int node = query.node;
-        const bool is_replaced = is_replaced_primary(op.snapshot(node)) && !op.shared.in_maintenance() &&
-                                 op.backend(node).allow_to_failover && op.backend(primary).allow_to_failover;
-        const auto *row = query.row(kColumns);
-        Status done = Ok{};
-        if (op.reporter.must_stop() || !op.leads()) {
-            break;
+    bool is_done = true;
+    for (const ServerQuery &query : op.query_nodes(reachable_nodes(op, op.operation.node), statement, kStatementTime)) {
+        if (op.reporter.must_stop() || !op.leads() || is_becoming_standby(op.shared, query.node)) {
+            continue;
         }
-        if (row == nullptr) {
-            done =
-                is_replaced && !query.answer ? make_error("{}: {}", op.name(node), query.answer.error().message) : done;
-        } else if (node == primary || (*row)[kIsStandby] == "t") {
-            done = (*row)[kSetting] == kOwnReadOnly ? make_writable(op, node) : done;
-        } else if (is_replaced && (*row)[kIsReadOnly] != "t") {
-            done = make_read_only(op, node, !(*row)[kList].empty());
+        if (const Status done = update_setting(op, query); !done) {
+            log_at(has_failed ? LogLevel::debug : LogLevel::warning, "could not change {} of {}", kReadOnlySetting,
+                   done.error().message);
+            is_done = false;
         }
-        result = result ? done : result;
     }
-    return result;
+    return is_done;
 }
 
 } // namespace pgbalancer

@@ -261,14 +261,9 @@ SlotRound run_slot_round(OperationContext context, SlotRound previous, bool has_
     const auto surroundings = real_surroundings(context);
     RunningOperation op(context, *surroundings);
     const LogLevel error_level = previous == SlotRound::failed ? LogLevel::debug : LogLevel::warning;
-    const Status locked = has_former_primaries(op.shared, op.config) ? keep_former_primaries_read_only(op) : Ok{};
     // A former primary may still have the other site's slot.
     SlotRound result =
         has_slots || is_standby_cluster(op.config) ? NodeSlots(op, error_level).run() : SlotRound::removed;
-    if (!locked) {
-        log_at(error_level, "could not change default_transaction_read_only of {}", locked.error().message);
-        result = SlotRound::failed;
-    }
     if (const Status kept = has_slots ? keep_failover_slots(op) : Ok{}; !kept) {
         log_at(error_level, "use_slots: {}", kept.error().message);
         result = SlotRound::failed;

@@ -198,9 +198,7 @@ Status pass_on_replication_password(RunningOperation &op);
 
 // ---- former_primaries.cpp ----
 
-// For a round: makes each replaced primary read-only. Undoes that at the primary and at the standbys.
-Status keep_former_primaries_read_only(RunningOperation &op);
-// Undoes that at a standby that is about to be promoted.
+// Removes pgbalancer's read-only entry (failover/former_primaries.h) from a standby that is about to be promoted.
 Status end_read_only(RunningOperation &op, int node);
 
 // ---- restore_command.cpp: a restore_command that hangs, for example when the archive's machine is lost ----

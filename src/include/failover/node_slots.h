@@ -5,8 +5,7 @@
 // are down. The primary's own slot stays at the last checkpoint that the standbys have, where pg_rewind would begin.
 //
 // A round also maintains the settings that logical failover slots need, gives names to the standbys that
-// synchronous_mode cannot tell apart, gives the servers a changed replication_password, and keeps a replaced primary
-// read-only.
+// synchronous_mode cannot tell apart, and gives the servers a changed replication_password.
 //
 // A round stores nothing, and may be interrupted at any point.
 #pragma once
@@ -36,9 +35,6 @@ inline bool passes_on_replication_password(const Config &config) {
     return !config.replication_user.empty() && !config.replication_password.empty() && promotes_standbys(config) &&
            config.follow_primary_command.empty();
 }
-
-// Returns true if a round may have to make a replaced primary read-only, or to undo that.
-bool has_former_primaries(const SharedState &shared, const Config &config);
 
 // The exit code of a round's process.
 enum class SlotRound : uint8_t {

@@ -6,6 +6,7 @@
 #include "failover/citus.h"
 #include "failover/commit_holders.h"
 #include "failover/conditions.h"
+#include "failover/former_primaries.h"
 
 #include <algorithm>
 #include <sys/wait.h>
@@ -22,7 +23,10 @@ constexpr int kMaxCitusDoublings = 8;
 
 } // namespace
 
-void SlotKeeper::check(bool may_run) {
+void SlotKeeper::check(bool is_stopping, bool has_operation) {
+    Operation last;
+    const bool may_run = !is_stopping && (!has_operation || (shared_.read_operation(shared_.last_operation(), last) &&
+                                                             last.kind == OperationKind::recovery));
     nodes_.note_slots(nodes_.has_slots() || keeps_node_slots(config_));
     if (!may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
@@ -30,8 +34,37 @@ void SlotKeeper::check(bool may_run) {
         citus_ = {};
         return;
     }
-    check_citus();
-    check_slots();
+    check_former_primaries();
+    if (!has_operation) {
+        check_citus();
+        check_slots();
+    } else {
+        citus_ = {};
+        if (!former_.is_running) {
+            control_.reset();
+        }
+    }
+}
+
+void SlotKeeper::check_former_primaries() {
+    const auto now = monotonic_now();
+    const bool is_due = former_.seen_event != shared_.last_event() || now - former_.began >= kSlotPeriod;
+    if (pid_ != 0 || !is_due || now - former_.looked < kSlotPeriodAfterNews) {
+        return;
+    }
+    former_.looked = now;
+    if (!has_former_primaries(shared_)) {
+        return;
+    }
+    former_.began = now;
+    former_.seen_event = shared_.last_event();
+    const Status started = start("former primaries", [this](OperationContext context) {
+        return run_former_primaries_round(std::move(context), former_.has_failed) ? 0 : 1;
+    });
+    former_.is_running = static_cast<bool>(started);
+    if (!started) {
+        log_at(LogLevel::warning, "could not check the former primaries: {}", started.error().message);
+    }
 }
 
 void SlotKeeper::check_slots() {
@@ -49,8 +82,7 @@ void SlotKeeper::check_slots() {
     }
     began_ = monotonic_now();
     seen_event_ = shared_.last_event();
-    if (!is_regular && !has_former_primaries(shared_, config_) &&
-        standbys_to_name(last_answers(shared_, config_)).empty()) {
+    if (!is_regular && standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
     const Status started = start("slots", [this](OperationContext context) {
@@ -120,6 +152,8 @@ bool SlotKeeper::reap(pid_t pid, int wait_status) {
     if (std::exchange(runs_slots_, false)) {
         last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
         nodes_.note_slots(nodes_.has_slots() && last_ != SlotRound::removed);
+    } else if (std::exchange(former_.is_running, false)) {
+        former_.has_failed = wait_status != 0;
     } else if (std::exchange(citus_.is_running, false)) {
         citus_.is_done = WIFEXITED(wait_status) && WEXITSTATUS(wait_status) == 0;
         citus_.not_before = monotonic_now() + kCitusPeriod * (1 << citus_.failures);

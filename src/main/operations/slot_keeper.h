@@ -1,7 +1,9 @@
 // slot_keeper.h: decides when a round runs, and forks its process. A round keeps the slots of use_slots
-// (failover/node_slots.h), or tells Citus its coordinator (failover/citus.h).
+// (failover/node_slots.h), tells Citus its coordinator (failover/citus.h), or makes a replaced primary read-only
+// (failover/former_primaries.h).
 //
-// Supervisor only. Rounds run on the leader, between operations. No operation waits for a round.
+// Supervisor only. Rounds run on the leader, between operations. The last kind also runs beside a recovery, which may
+// take hours. No operation waits for a round.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -23,8 +25,8 @@ class SlotKeeper {
     SlotKeeper(ProcessTitle &title, const Config &config, SharedState &shared, NodeTable &nodes, ChildWatch &watch)
         : title_(title), config_(config), shared_(shared), nodes_(nodes), watch_(watch) {}
 
-    // Call it after each turn of the event loop. Unless `may_run`, a running round is stopped.
-    void check(bool may_run);
+    // Call it after each turn of the event loop. A round that may no longer run is stopped.
+    void check(bool is_stopping, bool has_operation);
     // Returns true if `pid` ran a round.
     bool reap(pid_t pid, int wait_status);
 
@@ -38,6 +40,15 @@ class SlotKeeper {
         std::chrono::nanoseconds not_before{0};
     };
 
+    struct FormerPrimaryRounds {
+        bool is_running = false;
+        bool has_failed = false;
+        uint64_t seen_event = 0; // when the last round began
+        std::chrono::nanoseconds began{0};
+        std::chrono::nanoseconds looked{0}; // when has_former_primaries() was last asked
+    };
+
+    void check_former_primaries();
     void check_slots();
     void check_citus();
     // Forks a process that exits with the result of `round`.
@@ -52,6 +63,7 @@ class SlotKeeper {
     std::chrono::nanoseconds began_{0}; // this and the next: when the last round began
     uint64_t seen_event_ = 0;
     CitusRounds citus_;
+    FormerPrimaryRounds former_;
     bool runs_slots_ = false; // the process runs a round of use_slots
     pid_t pid_ = 0;
     UniqueFd control_; // closing it stops the round before its next statement

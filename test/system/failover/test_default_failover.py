@@ -113,11 +113,15 @@ def is_read_only(server) -> bool:
     return server.scalar("SHOW default_transaction_read_only") == "on"
 
 
-def test_a_former_primary_that_returns_acknowledges_no_write(moving, plain):
-    balancer = plain()
+def fail_over(moving, balancer):
     await_holder(balancer)
     end(moving.primary, signal.SIGKILL)
     assert await_outcome(balancer, "failover").startswith("succeeded")
+    return balancer
+
+
+def test_a_former_primary_that_returns_acknowledges_no_write(moving, plain):
+    balancer = fail_over(moving, plain())
     balancer.stop()
     moving.primary.start()
     with connected(moving.primary) as direct, connected(moving.primary) as idle:
@@ -150,13 +154,39 @@ def test_a_former_primary_without_a_list_takes_no_write_until_it_is_chosen_again
     await_condition(lambda: balancer.command("ctl", "attach", "0", "--force").returncode == 0, 30)
     await_condition(lambda: not is_read_only(old))
     balancer.query(INSERT, dbname="postgres")
+    new.start()
+    await_condition(lambda: is_read_only(new), 20, "the server with the later timeline is read-only")
+
+
+def test_a_detached_former_primary_is_read_only_until_it_is_the_only_node(moving, plain):
+    balancer = fail_over(moving, plain())
+    ctl(balancer, "detach", "0")
+    moving.primary.start()
+    await_condition(lambda: is_read_only(moving.primary), 20)
+    balancer.stop()
+    for node in moving.nodes[1:]:
+        end(node, signal.SIGKILL)
+    balancer.write_conf(**{f"backend_{name}{node}": None for name in ("hostname", "port") for node in (1, 2)})
+    balancer.launch()
+    await_condition(lambda: balancer.command("ctl", "attach", "0", "--force").returncode == 0, 30)
+    await_condition(lambda: not is_read_only(moving.primary), 20)
+
+
+def test_a_former_primary_becomes_read_only_while_another_node_is_recovered(moving, plain):
+    balancer = fail_over(moving, plain(**recovery(moving) | {"recovery_command": "sleep 600"}))
+    other = 3 - await_condition(lambda: primary_of(balancer))
+    end(moving.nodes[other])
+    await_condition(lambda: status_of(balancer, other) == "down")
+    balancer.command("ctl", "recover", str(other), "--yes", "--wait", "1")
+    await_condition(lambda: "recovery begins" in balancer.log_text())
+    moving.primary.start()
+    await_condition(lambda: is_read_only(moving.primary), 20)
+    assert not outcomes(balancer, "recovery")
+    ctl(balancer, "cancel")
 
 
 def test_a_former_primary_that_was_read_only_is_writable_after_a_recovery_and_a_switchover(moving, plain):
-    balancer = plain(**recovery(moving), switchover_via_sql="on")
-    await_holder(balancer)
-    end(moving.primary, signal.SIGKILL)
-    assert await_outcome(balancer, "failover").startswith("succeeded")
+    balancer = fail_over(moving, plain(**recovery(moving), switchover_via_sql="on"))
     moving.primary.start()
     await_condition(lambda: is_read_only(moving.primary), 20)
     ctl(balancer, "recover", "0", "--yes", "--wait", "120")
