@@ -47,6 +47,7 @@ struct Statement {
     Answer no_rows() { return Rows(); }
     Answer null() { return row(""); }
     Answer no() { return row(false); }
+    Answer on() { return row("on"); }
     Answer on_primary(Answer answer) const { return server.in_recovery ? wrong_role() : std::move(answer); }
 
     // ---- Settings ----
@@ -276,6 +277,7 @@ inline constexpr StatementKind kStatements[] = {
     {"SELECT pg_catalog.pg_is_in_recovery()", &Statement::role},
     {"SELECT 1", &Statement::null},
     {"SHOW transaction_read_only", &Statement::read_only},
+    {"SHOW is_superuser", &Statement::on},
     {"IDENTIFY_SYSTEM", &Statement::identity},
     {"TIMELINE_HISTORY", &Statement::history},
 };
