@@ -137,7 +137,8 @@ def test_no_commit_succeeds_alone_when_the_request_hits_it_in_silence(moving, ba
             session.send(fe.query(INSERT))
             await_condition(lambda: moving.primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
             cancel(balancer, session.key)
-            await_waiting_commit(moving.primary)
+            # The postmaster signals the process and then its group. A late second signal already ends the commit's wait.
+            await_condition(lambda: moving.primary.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' UNION TABLE written"))
             cancel_at_the_server(moving)
             while not session.is_silent(0.3):
                 assert session.receive().kind != b"Z"

@@ -171,25 +171,37 @@ def test_a_tablespace_in_the_data_directory_gets_the_primarys_rows(pair):
     assert_recovered(old, new, files)
 
 
-def test_what_a_recovery_cannot_replace_is_refused_while_the_server_runs(pair):
+@pytest.fixture
+def assert_refused(pair):
+    """Asserts that the standby's recovery is refused for its layout, and that the server keeps running."""
     primary, node = pair.nodes
     before, environment = pid_in(node), variables(node, primary)
 
-    def assert_refused(words: str) -> None:
+    def check(words: str) -> None:
         assert words in missing(environment)["layout"][0]
         assert words in run("recover", environment, 1)
         assert pid_in(node) == before
 
-    link = node.data / "pg_tblspc" / "20000"
     write(node.directory / "space" / f"PG_{(node.data / 'PG_VERSION').read_text().strip()}_1" / "table", "rows")
+    return check
+
+
+def test_a_misplaced_tablespace_is_refused_while_the_server_runs(pair, assert_refused):
+    node = pair.nodes[1]
+    link = node.data / "pg_tblspc" / "20000"
     places = {node.data: "contains the data", node.data / "base/a": "lies in", node.data / "global/a": "lies in", "../../space": "relative"}
     for location, words in places.items():
         link.symlink_to(location)
         assert_refused(words)
         link.unlink()
+
+
+def test_what_a_recovery_cannot_replace_is_refused_while_the_server_runs(pair, assert_refused):
+    primary, node = pair.nodes
+    link = node.data / "pg_tblspc" / "20000"
     link.symlink_to(node.directory / "space")
     write(node.data / "pg_wal" / "000000010000000000000001.00000028.backup", "")
-    assert missing(environment) == {}
+    assert missing(variables(node, primary)) == {}
     for own in node.directory / "space/dumps", node.directory / "space/PG_9.6_201608131", node.data / "pg_wal/archive":
         write(own / "file", "the only copy")
         assert_refused(f'would delete "{own}"')
