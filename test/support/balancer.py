@@ -161,6 +161,9 @@ class PgBalancer(_Target):
             self._process = processes.spawn(
                 [*self._run_there, self.program, "-n", "-f", self.conf_path],
                 death_signal=signal.SIGQUIT,
+                # Linux shares the processors among sessions, and each server process has its own. In the tests' session,
+                # all pgbalancers together would get the share of one such process, and miss their deadlines.
+                start_new_session=True,
                 stdout=log,
                 stderr=log,
                 env=self._environment,

@@ -500,12 +500,9 @@ constexpr Condition kConditions[] = {
      .problem = stays_on_timeline,
      .hint = "remove the setting and restart the standby"},
 
-    // Read from the configuration files, because pgbalancer's own connections override the setting. A promotion
-    // removes pgbalancer's own entry (failover/former_primaries.h).
+    // A promotion removes pgbalancer's own entry.
     {.name = "read_only",
-     .query =
-         "SELECT CASE setting WHEN 'tru' THEN 'own' ELSE (setting ~* '^(on|t|y|1)')::text END FROM pg_file_settings "
-         "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
+     .query = kReadOnlyQuery,
      .needs_superuser = true,
      .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
      .problem = would_be_read_only,

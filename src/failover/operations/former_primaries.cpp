@@ -12,9 +12,6 @@ namespace pgbalancer {
 namespace {
 
 constexpr const char *kReadOnlySetting = "default_transaction_read_only";
-// PostgreSQL reads this as true. The spelling tells pgbalancer's entry from an operator's, also in the condition
-// read_only.
-constexpr std::string_view kOwnReadOnly = "tru";
 
 // The setting does not reach a transaction that has begun. A commit that waits for a standby gets no success either.
 constexpr const char *kEndWriters =
@@ -53,7 +50,7 @@ Status make_writable(RunningOperation &op, int node) {
 }
 
 Status update_setting(RunningOperation &op, const ServerQuery &query) {
-    enum Column : uint8_t { kIsStandby, kList, kSetting, kIsReadOnly, kColumns };
+    enum Column : uint8_t { kIsStandby, kList, kReadOnly, kColumns };
     const int node = query.node;
     const auto *row = query.row(kColumns);
     if (row == nullptr) {
@@ -61,10 +58,11 @@ Status update_setting(RunningOperation &op, const ServerQuery &query) {
                    ? Status(Ok{})
                    : make_error("{}: {}", op.name(node), query.answer.error().message);
     }
+    const bool is_own = (*row)[kReadOnly] == "own";
     if (node == op.operation.node || (*row)[kIsStandby] == "t") {
-        return (*row)[kSetting] == kOwnReadOnly ? make_writable(op, node) : Ok{};
+        return is_own ? make_writable(op, node) : Ok{};
     }
-    const bool is_due = must_be_read_only(op, node) && (*row)[kIsReadOnly] != "t";
+    const bool is_due = must_be_read_only(op, node) && !is_own && (*row)[kReadOnly] != "true";
     return is_due ? make_read_only(op, node, !(*row)[kList].empty()) : Ok{};
 }
 
@@ -89,10 +87,8 @@ bool run_former_primaries_round(OperationContext context, bool has_failed) {
     const auto surroundings = real_surroundings(context);
     RunningOperation op(context, *surroundings);
     const auto statement = [](int) {
-        return fmt::format("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), setting, "
-                           "setting ~* '^(on|t|y|1)' FROM (SELECT) one LEFT JOIN pg_file_settings ON name = '{}' "
-                           "ORDER BY seqno DESC LIMIT 1",
-                           kReadOnlySetting);
+        return fmt::format("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), ({})",
+                           kReadOnlyQuery);
     };
     bool is_done = true;
     for (const ServerQuery &query : op.query_nodes(reachable_nodes(op, op.operation.node), statement, kStatementTime)) {

@@ -20,6 +20,15 @@
 
 namespace pgbalancer {
 
+// pgbalancer's value of default_transaction_read_only on a former primary (failover/former_primaries.h). PostgreSQL
+// reads it as true, and the spelling tells it from an operator's.
+inline constexpr std::string_view kOwnReadOnly = "tru";
+// Answers "own" for that value, otherwise "true", "false" or no row. It reads the configuration files, because
+// pgbalancer's own connections override the setting.
+inline constexpr std::string_view kReadOnlyQuery =
+    "SELECT CASE setting WHEN 'tru' THEN 'own' ELSE (setting ~* '^(on|t|y|1)')::text END FROM pg_file_settings "
+    "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1";
+
 // Bit flags for the operations that a node's problem hinders.
 enum Hindrance : unsigned {
     kHindersFailoverTo = 1 << 0,          // a failover does not promote this standby

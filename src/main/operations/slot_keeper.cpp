@@ -31,7 +31,7 @@ void SlotKeeper::check(bool is_stopping, bool has_operation) {
     if (!may_run || shared_.primary_node() < 0 || shared_.lets_servers_sleep() ||
         (config_.use_watchdog && shared_.watchdog().promotes_until_us() <= monotonic_now_us())) {
         control_.reset();
-        citus_ = {};
+        forget_citus();
         return;
     }
     check_former_primaries();
@@ -39,8 +39,8 @@ void SlotKeeper::check(bool is_stopping, bool has_operation) {
         check_citus();
         check_slots();
     } else {
-        citus_ = {};
-        if (!former_.is_running) {
+        forget_citus();
+        if (running_ != Round::former_primaries) {
             control_.reset();
         }
     }
@@ -58,10 +58,9 @@ void SlotKeeper::check_former_primaries() {
     }
     former_.began = now;
     former_.seen_event = shared_.last_event();
-    const Status started = start("former primaries", [this](OperationContext context) {
+    const Status started = start(Round::former_primaries, "former primaries", [this](OperationContext context) {
         return run_former_primaries_round(std::move(context), former_.has_failed) ? 0 : 1;
     });
-    former_.is_running = static_cast<bool>(started);
     if (!started) {
         log_at(LogLevel::warning, "could not check the former primaries: {}", started.error().message);
     }
@@ -71,7 +70,7 @@ void SlotKeeper::check_slots() {
     const bool is_regular =
         nodes_.has_slots() || passes_on_replication_password(config_) || is_standby_cluster(config_);
     if (!is_regular && wanted_synchronous_mode(config_) == SynchronousMode::off) {
-        if (runs_slots_) {
+        if (running_ == Round::slots) {
             control_.reset();
         }
         return;
@@ -85,10 +84,9 @@ void SlotKeeper::check_slots() {
     if (!is_regular && standbys_to_name(last_answers(shared_, config_)).empty()) {
         return;
     }
-    const Status started = start("slots", [this](OperationContext context) {
+    const Status started = start(Round::slots, "slots", [this](OperationContext context) {
         return static_cast<int>(run_slot_round(std::move(context), last_, nodes_.has_slots()));
     });
-    runs_slots_ = static_cast<bool>(started);
     if (!started) {
         log_at(LogLevel::warning, "use_slots: {}", started.error().message);
     }
@@ -96,10 +94,8 @@ void SlotKeeper::check_slots() {
 
 void SlotKeeper::check_citus() {
     if (const int primary = shared_.primary_node(); primary != citus_.primary) {
-        if (citus_.is_running) {
-            control_.reset();
-        }
-        citus_ = {.primary = primary};
+        forget_citus();
+        citus_.primary = primary;
     }
     if (pid_ != 0 || citus_.is_done || is_standby_cluster(config_) || monotonic_now() < citus_.not_before) {
         return;
@@ -108,16 +104,23 @@ void SlotKeeper::check_citus() {
     if (!has_citus(last_answers(shared_, citus_.primary))) {
         return;
     }
-    const Status started = start("citus", [this](OperationContext context) {
+    const Status started = start(Round::citus, "citus", [this](OperationContext context) {
         return run_citus_round(std::move(context), citus_.failures > 0) ? 0 : 1;
     });
-    citus_.is_running = static_cast<bool>(started);
     if (!started) {
         log_at(LogLevel::warning, "could not check Citus's coordinator: {}", started.error().message);
     }
 }
 
-Status SlotKeeper::start(const char *role, const std::function<int(OperationContext)> &round) {
+void SlotKeeper::forget_citus() {
+    citus_ = {};
+    if (running_ == Round::citus) {
+        control_.reset();
+        running_ = Round::none;
+    }
+}
+
+Status SlotKeeper::start(Round kind, const char *role, const std::function<int(OperationContext)> &round) {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
         return ends.error();
@@ -139,6 +142,7 @@ Status SlotKeeper::start(const char *role, const std::function<int(OperationCont
         return pid.error();
     }
     pid_ = *pid;
+    running_ = kind;
     control_ = std::move(ends->supervisor_end);
     return Ok{};
 }
@@ -149,12 +153,13 @@ bool SlotKeeper::reap(pid_t pid, int wait_status) {
     }
     pid_ = 0;
     control_.reset();
-    if (std::exchange(runs_slots_, false)) {
+    const Round ended = std::exchange(running_, Round::none);
+    if (ended == Round::slots) {
         last_ = WIFEXITED(wait_status) ? static_cast<SlotRound>(WEXITSTATUS(wait_status)) : SlotRound::failed;
         nodes_.note_slots(nodes_.has_slots() && last_ != SlotRound::removed);
-    } else if (std::exchange(former_.is_running, false)) {
+    } else if (ended == Round::former_primaries) {
         former_.has_failed = wait_status != 0;
-    } else if (std::exchange(citus_.is_running, false)) {
+    } else if (ended == Round::citus) {
         citus_.is_done = WIFEXITED(wait_status) && WEXITSTATUS(wait_status) == 0;
         citus_.not_before = monotonic_now() + kCitusPeriod * (1 << citus_.failures);
         citus_.failures = std::min(citus_.failures + 1, kMaxCitusDoublings);

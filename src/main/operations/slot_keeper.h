@@ -31,17 +31,17 @@ class SlotKeeper {
     bool reap(pid_t pid, int wait_status);
 
   private:
+    enum class Round : uint8_t { none, slots, citus, former_primaries };
+
     // The rounds for Citus since the primary last changed, or since rounds were last forbidden.
     struct CitusRounds {
         int primary = -1;
-        bool is_running = false;
         bool is_done = false;
         int failures = 0;
         std::chrono::nanoseconds not_before{0};
     };
 
     struct FormerPrimaryRounds {
-        bool is_running = false;
         bool has_failed = false;
         uint64_t seen_event = 0; // when the last round began
         std::chrono::nanoseconds began{0};
@@ -51,8 +51,9 @@ class SlotKeeper {
     void check_former_primaries();
     void check_slots();
     void check_citus();
+    void forget_citus();
     // Forks a process that exits with the result of `round`.
-    Status start(const char *role, const std::function<int(OperationContext)> &round);
+    Status start(Round kind, const char *role, const std::function<int(OperationContext)> &round);
 
     ProcessTitle &title_;
     const Config &config_;
@@ -64,7 +65,7 @@ class SlotKeeper {
     uint64_t seen_event_ = 0;
     CitusRounds citus_;
     FormerPrimaryRounds former_;
-    bool runs_slots_ = false; // the process runs a round of use_slots
+    Round running_ = Round::none; // also none if the process's result no longer counts
     pid_t pid_ = 0;
     UniqueFd control_; // closing it stops the round before its next statement
 };

@@ -83,8 +83,8 @@ class Crowd:
             ended.set()
             for client in clients:
                 client.join(30)
-        others = [client for client, connection in zip(clients, self.connections) if connection not in victims]
-        assert [client.problem for client in others] == [None] * len(others)
+            others = [client for client, connection in zip(clients, self.connections) if connection not in victims]
+            assert [client.problem for client in others] == [None] * len(others)
 
     @contextmanager
     def all_connections_taken(self):
@@ -112,11 +112,15 @@ class Crowd:
                     end(connection)
 
     def replace_idle_worker(self):
-        """By one that has no server connection and has seen no password."""
+        """By one that has no server connection and has seen no password. Clients that it already had are lost."""
         before = {self.crowded, self.idle}
         os.kill(self.idle, signal.SIGKILL)
         await_condition(lambda: len(set(self.balancer.worker_pids()) - before) == 1, 10, "a successor")
         (self.idle,) = set(self.balancer.worker_pids()) - before
+        for connection in self.moved():
+            self.connections.remove(connection)
+            connection.close()
+        assert len(self.connections) > CONNECTIONS
 
     def keep_busy(self, condition, seconds=0.01):
         with self.busy(seconds):
