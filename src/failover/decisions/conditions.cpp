@@ -270,6 +270,7 @@ constexpr Condition kConditions[] = {
               "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
               "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
      .needs_superuser = true},
+    {.name = "receiver_pid", .query = "SELECT pid FROM pg_stat_wal_receiver", .needs_superuser = true},
     // See Disconnection in operations/failover.cpp.
     {.name = "disconnected",
      .query = "strpos(current_setting('primary_conninfo'), '/disconnected-by-pgbalancer') > 0",

@@ -1,5 +1,6 @@
 // synchronous_keeper.cpp: gives SynchronousPolicy its input from shared memory, and publishes its results.
 #include "common/log.h"
+#include "common/text.h"
 #include "failover/conditions.h"
 #include "failover/successor.h"
 #include "failover/synchronous_policy.h"
@@ -118,6 +119,11 @@ std::vector<StandbyFacts> SynchronousKeeper::standbys(const SynchronousRecord &r
                        .own_lsn = std::max(position.lsn, position.received_lsn),
                        .receiver_pid = position.receiver_pid,
                        .asked_us = position.sampled_monotonic_us});
+        const bool shows_receivers = config_.sr_check_period.count() != 0 && position.sampled_monotonic_us != 0 &&
+                                     (position.refused & ServerFunction::wal_receiver) == 0;
+        if (const auto named = answers.find("receiver_pid"); shows_receivers && named != answers.end()) {
+            all.back().named_receiver_pid = number_or_zero<int>(named->second);
+        }
     }
     return all;
 }

@@ -327,6 +327,15 @@ SynchronousStep SynchronousPolicy::set_list(const Input &input) {
     return {.kind = SynchronousStep::set, .promise = input.stored};
 }
 
+// A new receiver may stream under a new name. A sender with the former name then serves another server.
+bool SynchronousPolicy::has_current_name(const StandbyFacts &standby) const {
+    const auto is_named_receiver = [&](const SenderCheck &check) {
+        return check.receiver_us > check.twin_us && check.receiver_pid == standby.named_receiver_pid;
+    };
+    return !standby.named_receiver_pid ||
+           std::ranges::all_of(progress_.at(standby.node).checks | std::views::values, is_named_receiver);
+}
+
 // Returns the standbys that have every acknowledged commit. The session has loaded the stored list.
 NodeSet SynchronousPolicy::prove(const Input &input) {
     const PrimarySample &sample = input.sample;
@@ -347,7 +356,7 @@ NodeSet SynchronousPolicy::prove(const Input &input) {
     }
     NodeSet holders = input.stored.holders;
     for (const StandbyFacts &standby : input.standbys) {
-        if (barrier_lsn_ != 0 && listed.lists(standby.name) && standby.is_up &&
+        if (barrier_lsn_ != 0 && listed.lists(standby.name) && standby.is_up && has_current_name(standby) &&
             progress_.at(standby.node).flushed_lsn >= barrier_lsn_) {
             holders.set(standby.node);
         }

@@ -39,8 +39,10 @@ bool NodeChanges::call_for_check() {
             waits_until_ = monotonic_now() + kWaitAfterFailover;
         }
     }
-    return monotonic_now() >= waits_until_ && shared_.nodes_generation() != generation_;
+    return !must_wait() && shared_.nodes_generation() != generation_;
 }
+
+bool NodeChanges::must_wait() const { return monotonic_now() < waits_until_; }
 
 // ---- LoginChecker ----
 
@@ -248,16 +250,26 @@ std::optional<LoginPurpose> ConditionWatch::working_login() const {
     return std::nullopt;
 }
 
+// Returns 0 unless synchronous_mode needs the name of the standby's WAL receiver.
+int ConditionWatch::receiver_pid() const {
+    NodePosition position;
+    const bool matters = shared_.synchronous().record.read().promise.is_managed && !backend().many_servers;
+    return matters && shared_.read_position(index_, position) ? position.receiver_pid : 0;
+}
+
 void ConditionWatch::poll() {
     const auto passed = monotonic_now() - queried_at_;
     const bool busy = !connection_.is_closed();
+    const int receiver = receiver_pid();
     const bool due = queried_at_ == 0ns || passed >= kConditionsPeriod || (changes_.call_for_check() && !busy) ||
+                     (!busy && receiver != 0 && receiver != receiver_pid_ && !changes_.must_wait()) ||
                      (!busy && commits_wait_ && passed >= kWaitingCommitsPeriod);
     const auto purpose = due ? working_login() : std::nullopt;
     if (!purpose || addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
         return;
     }
     queried_at_ = monotonic_now();
+    receiver_pid_ = receiver;
     changes_.note_check();
     connection_.close(); // abandons a query that has not been answered for a whole period
     connection_.open(addresses_.target(index_, backend(), login_for(*purpose, config_, backend())),

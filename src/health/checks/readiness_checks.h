@@ -28,6 +28,7 @@ class NodeChanges {
     explicit NodeChanges(const SharedState &shared) : shared_(shared), operation_(shared.last_operation()) {}
 
     bool call_for_check(); // call it regularly
+    bool must_wait() const;
     void note_check() { generation_ = shared_.nodes_generation(); }
 
   private:
@@ -84,10 +85,10 @@ class LoginChecker {
 
 // ConditionWatch runs the query of the table of conditions (failover/conditions.h) on one server, stores the answers in
 // shared memory, and logs each problem of the node when it begins and when it ends. It asks every 10 s, after any node
-// has changed its state, and every second while commits wait. If the server refuses the query, each condition is asked
-// separately. The refused ones are then left out for five minutes, because the server logs each error. The
-// conditions that parse the configuration files are asked only with the costly ones, or after a change
-// (settings_stamp.h).
+// has changed its state, when the standby has a new WAL receiver, and every second while commits wait. If the server
+// refuses the query, each condition is asked separately. The refused ones are then left out for five minutes, because
+// the server logs each error. The conditions that parse the configuration files are asked only with the costly ones, or
+// after a change (settings_stamp.h).
 class ConditionWatch {
   public:
     // `index` is the node's index in `config.backends`. All arguments must outlive this object.
@@ -100,6 +101,7 @@ class ConditionWatch {
     const BackendConfig &backend() const { return config_.backends[static_cast<size_t>(index_)]; }
     void poll();
     std::optional<LoginPurpose> working_login() const;
+    int receiver_pid() const;
     void log_changes();
     void begin_queries();
     void choose_conditions(bool costly, bool reads_files);
@@ -115,6 +117,7 @@ class ConditionWatch {
     NodeChanges changes_{shared_};
     std::chrono::nanoseconds queried_at_{0};
     std::chrono::nanoseconds costly_queried_at_{0};
+    int receiver_pid_ = 0; // when the last query began
     bool commits_wait_ = false;
     bool queried_as_superuser_ = false; // the last query ran as a superuser
     bool read_files_ = false;           // the last query included the conditions that parse the configuration files

@@ -69,6 +69,9 @@ struct StandbyFacts {
     uint64_t own_lsn = 0;    // the end of its WAL, by its own answer; 0 = not known
     int receiver_pid = 0;    // likewise
     int64_t asked_us = 0;    // it was asked for these two later than this
+    // The WAL receiver that it had when it told `name`; 0 = none. Unset if the name or the receivers cannot be asked
+    // for.
+    std::optional<int> named_receiver_pid = {};
 };
 
 struct SynchronousStep {
@@ -146,6 +149,7 @@ class SynchronousPolicy {
     std::string wanted_list(const Input &input) const;
     int take_sleeper(const Input &input);
     bool awaits_reply(const PrimarySample &sample);
+    bool has_current_name(const StandbyFacts &standby) const;
     NodeSet prove(const Input &input);
     void find_releasable(const Input &input, const std::string &wanted);
     SynchronousStep announce(const std::string &list);

@@ -348,6 +348,8 @@ def test_a_standby_with_the_default_name_of_another_server_gets_its_own(moving, 
     await_condition(lambda: "application_name" in balancer.log_text(), 60)
     await_holders(balancer, 1)
     assert '"server1"' in listed(moving.primary)
+    since = balancer.log_text().partition("set the application_name")[2].partition('("server1"')[0]
+    assert "the synchronous standbys are now: 127" not in since, "the other server has proven the standby"
 
 
 def test_a_list_that_is_added_to_postgresql_conf_later_is_named(moving, plain):

@@ -44,6 +44,11 @@ struct Scene {
         standbys[0].own_lsn = lsn;
         standbys[0].asked_us = sample.time_us + 1;
     }
+    void show_receiver(int pid, int named_pid) {
+        standbys[0].receiver_pid = pid;
+        standbys[0].named_receiver_pid = named_pid;
+        answer(100);
+    }
     void list_first() {
         (void)run();
         sample.senders[0].priority = 1;
@@ -75,6 +80,11 @@ TEST(a_listed_standby_counts_only_with_the_whole_proof) {
         {"another keeper has a session", [](Scene &s) { s.sample.has_rivals = true; }},
         {"it lacks earlier commits", [](Scene &s) { s.sample.flushed_lsn++; }},
         {"the files cannot be read", [](Scene &s) { s.sample.obstacle = "error"; }},
+        {"it has told the name of its receiver", [](Scene &s) { s.show_receiver(7, 7); }, "record a; "},
+        {"it has told the name of a former receiver", [](Scene &s) { s.show_receiver(8, 7); }},
+        {"it has told a name without a receiver", [](Scene &s) { s.show_receiver(8, 0); }},
+        {"it has not shown its receiver since the sender began",
+         [](Scene &s) { s.standbys[0].named_receiver_pid = 7; }},
     };
     for (const PolicyCase &c : cases) {
         Scene scene;
