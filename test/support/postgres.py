@@ -202,6 +202,12 @@ class PostgresServer:
     def log_text(self) -> str:
         return self._log_path.read_text(errors="replace")
 
+    def log_lines_with(self, word: str) -> list[str]:
+        """Quick enough for a log of all statements, which pgbalancer's checks fill by the megabyte."""
+        found = subprocess.run(["grep", "-aF", "--", word, self._log_path], stdout=subprocess.PIPE, env={"LC_ALL": "C"})
+        assert found.returncode in (0, 1)
+        return found.stdout.decode(errors="replace").splitlines()
+
     # Connections
 
     def parameters(self, **overrides) -> dict:

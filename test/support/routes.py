@@ -21,10 +21,7 @@ class Routes:
 
     def counts(self, word: str) -> list[int]:
         """How often each server was given a statement with this word: the primary first, then the standbys."""
-        return [
-            sum(word in line for line in server.log_text().splitlines() if self.is_statement(line))
-            for server in self.cluster.servers
-        ]
+        return [sum(map(self.is_statement, server.log_lines_with(word))) for server in self.cluster.servers]
 
     @staticmethod
     def is_statement(line: str) -> bool:
