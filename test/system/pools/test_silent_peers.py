@@ -92,13 +92,15 @@ def network(session_directory, wiring):
     network.server.query("TRUNCATE written")
 
 
-def forget_a_full_pool(network):
-    """Returns clients in both workers, and the forgotten server connections that these clients have used."""
+def forget_a_full_pool(network, *statements):
+    """Returns clients in both workers, and the forgotten server connections that they have used. The first has run `statements`."""
     clients = [network.client() for _ in range(12)]  # a worker passes the ninth client on
     users = clients[:2] + clients[-2:]
     for statement in "BEGIN", "LOCK written IN ROW SHARE MODE", "COMMIT":
         for client in users:
             client.rows(statement)
+    for statement in statements:
+        users[0].rows(statement)
     await_condition(lambda: not network.is_opening(), what="no further connection joins the pool")
     forgotten = network.pooled()
     assert len(forgotten) >= len(users)
@@ -108,10 +110,10 @@ def forget_a_full_pool(network):
 
 
 def write_on_a_forgotten_connection(network, deadline):
-    """No client may have called a function yet. A check of the catalog would then meet the silence first, and spare the write."""
-    clients, forgotten = forget_a_full_pool(network)
+    """The client holds its connection. On an idle one, a due check of the catalog would meet the silence first, and spare the write."""
+    clients, forgotten = forget_a_full_pool(network, "BEGIN", "INSERT INTO written VALUES (-1)")
     clients[0].socket.settimeout(deadline)
-    assert clients[0].query("INSERT INTO written VALUES (-1)")[0].sqlstate == "08007"
+    assert clients[0].query("COMMIT")[0].sqlstate == "08007"
     network.await_closed(forgotten, deadline)
     for client in clients:
         client.rows("INSERT INTO written VALUES (NULL)")
